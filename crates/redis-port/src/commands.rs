@@ -1,4 +1,4 @@
-//! Makes jobs of the commands on keys, and keeps what `WATCH` and `MULTI` have collected on one connection.
+//! Makes invocations of the commands on keys, and keeps what `WATCH` and `MULTI` have collected on one connection.
 
 use std::mem::take;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use tenure_service::Identity;
 
 use crate::Port;
 use crate::error::{Error, shown};
-use crate::job::{Call, Job, Program, QUEUED_BYTES_MAX, Watch, Work};
+use crate::invocation::{Call, Invocation, Program, QUEUED_BYTES_MAX, Watch, Work};
 use crate::keys::Database;
 use crate::reply::Reply;
 use crate::request::{UpperCase, integer};
@@ -55,7 +55,9 @@ impl Commands {
         let name = UpperCase::of(&words[0]);
         let done = |_| Step::Reply(Reply::OK);
         let result = match (name.bytes(), words.len() - 1, self.is_queueing()) {
-            (b"EXEC", 0, true) => return take(self).into_job(identity?, database).map(Step::Job),
+            (b"EXEC", 0, true) => {
+                return take(self).into_invocation(identity?, database).map(Step::Invocation);
+            }
             (b"DISCARD", 0, true) | (b"UNWATCH", 0, false) => {
                 *self = Commands::default();
                 return identity.map(done);
@@ -100,7 +102,7 @@ impl Commands {
         }
         let watch = Arc::new(Watch::new(keys.iter().map(|key| database.lock_name(key)).collect()));
         self.watches.push(watch.clone());
-        Job::new(identity, database, Work::Run(Program::Watch(watch))).map(Step::Job)
+        Invocation::new(identity, database, Work::Run(Program::Watch(watch))).map(Step::Invocation)
     }
 
     fn enqueue(
@@ -145,10 +147,18 @@ impl Commands {
         Ok(Step::Reply(Reply::Status("QUEUED".into())))
     }
 
-    fn into_job(self, identity: Arc<Identity>, database: Database) -> Result<Job, Error> {
+    fn into_invocation(
+        self,
+        identity: Arc<Identity>,
+        database: Database,
+    ) -> Result<Invocation, Error> {
         self.abort.map_or(Ok(()), Err)?;
         let calls = self.queue.unwrap_or_default().calls;
-        Job::new(identity, database, Work::Run(Program::Exec { watches: self.watches, calls }))
+        Invocation::new(
+            identity,
+            database,
+            Work::Run(Program::Exec { watches: self.watches, calls }),
+        )
     }
 }
 
@@ -181,7 +191,7 @@ fn begin_alone(
     if let Work::Scan(_) = work {
         identity.require(Role::Read).map_err(Error::forbidden)?;
     }
-    Job::new(identity, database, work).map(Step::Job)
+    Invocation::new(identity, database, work).map(Step::Invocation)
 }
 
 fn call_of(

@@ -15,7 +15,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::access_log::AccessLine;
 use crate::channels::Publication;
 use crate::error::Error;
-use crate::job::Pacing;
+use crate::invocation::Pacing;
 use crate::origin::{Departure, Origin};
 use crate::reply::{Protocol, Reply};
 use crate::request::Parser;
@@ -191,26 +191,34 @@ impl Connection<'_> {
         if self.in_progress.is_empty() {
             self.client.set_busy(true);
         }
-        let reply_bytes = if let Ok(Step::Job(job)) = &step { job.reply_bytes_max() } else { 0 };
+        let reply_bytes = if let Ok(Step::Invocation(invocation)) = &step {
+            invocation.reply_bytes_max()
+        } else {
+            0
+        };
         let reserved_bytes = command_bytes + reply_bytes;
         self.reserved_bytes += reserved_bytes;
         let protocol = self.session.protocol();
         let mut access = self.client.access_line(self.session.secret());
         if let Some(line) = &mut access {
             line.set_command(&name);
-            if let Ok(Step::Job(job)) = &step {
-                line.set_locks(job.names());
+            if let Ok(Step::Invocation(invocation)) = &step {
+                line.set_locks(invocation.names());
             }
         }
         let response = move |result| Response { result, name, protocol, reserved_bytes, access };
         let result = match step {
-            Ok(Step::Job(job)) => {
-                let (port, pacing, is_scan) = (self.port, self.pacing, job.is_scan());
-                let origin =
-                    Origin::new(self.departure, self.term, &port.service, job.changeable_names());
-                let turn = port.key_order.enter(job.ordered_names());
+            Ok(Step::Invocation(invocation)) => {
+                let (port, pacing, is_scan) = (self.port, self.pacing, invocation.is_scan());
+                let origin = Origin::new(
+                    self.departure,
+                    self.term,
+                    &port.service,
+                    invocation.changeable_names(),
+                );
+                let turn = port.key_order.enter(invocation.ordered_names());
                 let running = async move {
-                    response(job.run(port, pacing, origin, turn).await.map(Outcome::Reply))
+                    response(invocation.run(port, pacing, origin, turn).await.map(Outcome::Reply))
                 };
                 return match is_scan {
                     true => self.in_progress.push_barrier(Either::Right(running.boxed())),

@@ -5,13 +5,13 @@
 //! 1. `connection` reads commands (`request`), starts each one at once, and writes the replies in order. The server has
 //!    accepted the connection, and is its [`Client`].
 //! 2. `session` checks the API key, and answers what concerns only the connection or the node. In `commands`, a command on
-//!    keys, a script or the queue of `MULTI` becomes a `Job`.
-//! 3. The job waits for the earlier ones on its keys (`key_order`), and for the right of its node to execute (`term`).
-//! 4. `job` reads the locks, and runs the command or the `script` on a private copy of them, a `transaction`. The
+//!    keys, a script or the queue of `MULTI` becomes an `Invocation`.
+//! 3. The invocation waits for the earlier ones on its keys (`key_order`), and for the right of its node to execute (`term`).
+//! 4. `invocation` reads the locks, and runs the command or the `script` on a private copy of them, a `transaction`. The
 //!    usual acquire and release take a shortcut.
 //! 5. `origin` checks that the term has lasted, and that the client has not given up the command.
 //! 6. Each changed key is one command of the service. That fails if the grant has ended or has another value, and then
-//!    the job reads again.
+//!    the invocation reads again.
 //!
 //! Beside the commands, `channels` wakes waiters at all nodes (`peers`), and `sentinel` sends all clients to one node.
 
@@ -24,7 +24,7 @@ mod error;
 #[path = "../../server/src/fuzz.rs"]
 mod fuzz;
 mod glob;
-mod job;
+mod invocation;
 mod key_order;
 mod keys;
 mod node;

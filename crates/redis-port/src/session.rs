@@ -10,7 +10,7 @@ use tenure_service::Identity;
 use crate::channels::{FilterKind, Publication, is_sentinel_channel};
 use crate::commands::Commands;
 use crate::error::{Error, shown};
-use crate::job::Job;
+use crate::invocation::Invocation;
 use crate::keys::Database;
 use crate::reply::{Protocol, Reply};
 use crate::request::{COMMAND_BYTES_MAX, UpperCase, integer};
@@ -37,7 +37,7 @@ pub(crate) struct Session<'a> {
 /// What follows from a command.
 pub(crate) enum Step {
     Reply(Reply),
-    Job(Job),
+    Invocation(Invocation),
     /// A message that is sent when the earlier commands have ended, such as the release that it reports.
     Publish(Publication),
     /// A reply, and then the end of the connection.
@@ -135,8 +135,8 @@ impl<'a> Session<'a> {
     fn begin_on_keys(&mut self, words: Vec<Bytes>, client: &mut dyn Client) -> Result<Step, Error> {
         let identity = self.identify(client);
         let mut step = self.commands.begin(self.port, identity, self.database, words)?;
-        if let Step::Job(job) = &mut step {
-            job.admit(self.port, client)?;
+        if let Step::Invocation(invocation) = &mut step {
+            invocation.admit(self.port, client)?;
         }
         Ok(step)
     }

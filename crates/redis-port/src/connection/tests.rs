@@ -7,7 +7,7 @@ use tenure_service::{Identity, Limited, NotIdentified, Service};
 
 use super::*;
 use crate::Reason;
-use crate::job::tests::FakeSocket;
+use crate::invocation::tests::FakeSocket;
 
 struct Anyone;
 

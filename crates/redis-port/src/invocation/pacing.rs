@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep_until};
 const SLOW: Duration = Duration::from_micros(500);
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Until when the jobs of one connection pause.
+/// Until when the invocations of one connection pause.
 #[derive(Default)]
 pub(crate) struct Pacing(Mutex<Option<Instant>>);
 

@@ -1,4 +1,4 @@
-//! Two nodes over one log. A client of the second acts between the read and the commit of a job at the first.
+//! Two nodes over one log. A client of the second acts between the read and the commit of an invocation at the first.
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
@@ -74,10 +74,13 @@ impl Fixture {
     /// Each of the first attempts of `command` is overtaken by one of `rivals`.
     async fn race(&mut self, command: &str, rivals: &[&str]) -> Result<Reply, Error> {
         let ([port, other], pacing) = (&self.ports, Pacing::default());
-        let Step::Job(job) = begin(port, &mut self.commands, command) else { panic!("no job") };
-        let Work::Run(program) = &job.work else { panic!("no program") };
-        let (origin, turn) = arrive(port, &job, self.departure);
-        let mut attempts = Attempts::new(Runner::new(&job, program, &pacing), port, origin, turn);
+        let Step::Invocation(invocation) = begin(port, &mut self.commands, command) else {
+            panic!("no invocation")
+        };
+        let Work::Run(program) = &invocation.work else { panic!("no program") };
+        let (origin, turn) = arrive(port, &invocation, self.departure);
+        let mut attempts =
+            Attempts::new(Runner::new(&invocation, program, &pacing), port, origin, turn);
         for rival in rivals {
             let decision = attempts.decide().await.unwrap();
             run(other, &mut Commands::default(), rival).await;
@@ -99,10 +102,14 @@ impl Fixture {
     }
 }
 
-fn arrive<'a>(port: &'a Port, job: &Job, departure: &'a Departure) -> (Origin<'a>, Turn<'a>) {
+fn arrive<'a>(
+    port: &'a Port,
+    invocation: &Invocation,
+    departure: &'a Departure,
+) -> (Origin<'a>, Turn<'a>) {
     let term = port.terms.as_ref().map(Terms::current);
-    let origin = Origin::new(departure, term, &port.service, job.changeable_names());
-    (origin, port.key_order.enter(job.ordered_names()))
+    let origin = Origin::new(departure, term, &port.service, invocation.changeable_names());
+    (origin, port.key_order.enter(invocation.ordered_names()))
 }
 
 /// `|` separates the words if there is one, and otherwise a space.
@@ -123,9 +130,9 @@ fn begin(port: &Port, commands: &mut Commands, command: &str) -> Step {
 
 async fn run(port: &Port, commands: &mut Commands, command: &str) -> Reply {
     match begin(port, commands, command) {
-        Step::Job(job) => {
-            let (origin, turn) = arrive(port, &job, &STAYING);
-            job.run(port, &Pacing::default(), origin, turn).await.unwrap()
+        Step::Invocation(invocation) => {
+            let (origin, turn) = arrive(port, &invocation, &STAYING);
+            invocation.run(port, &Pacing::default(), origin, turn).await.unwrap()
         }
         Step::Reply(reply) => reply,
         _ => panic!("no command on keys"),

@@ -1,4 +1,4 @@
-//! What the earlier attempts of a job have changed and found out. All of it is pure.
+//! What the earlier attempts of an invocation have changed and found out. All of it is pure.
 
 use std::collections::BTreeMap;
 
@@ -53,7 +53,7 @@ impl Progress {
         !std::mem::take(&mut self.refused).is_empty()
     }
 
-    /// The changed locks, if all of them were acquired, so that a release undoes the job.
+    /// The changed locks, if all of them were acquired, so that a release undoes the invocation.
     pub(super) fn only_acquired(&self) -> Option<Vec<LockName>> {
         self.committed
             .iter()

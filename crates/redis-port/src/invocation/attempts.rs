@@ -1,4 +1,4 @@
-//! Executes a job: reads its locks, runs it on a copy, and commits its changes, again after a conflict.
+//! Executes an invocation: reads its locks, runs it on a copy, and commits its changes, again after a conflict.
 //!
 //! No other command of this node uses the keys meanwhile. So only an expiry, a native client or another node causes a conflict.
 
@@ -24,11 +24,11 @@ use crate::reply::Reply;
 use crate::term::{Access, OUTAGE_WAIT_MAX, Permit};
 use crate::transaction::{Action, Change, Transaction};
 
-/// After these conflicts, the other nodes have to wait for the job.
+/// After these conflicts, the other nodes have to wait for the invocation.
 const SHARED_CONFLICTS_MAX: usize = 3;
 /// Besides one for each key. Only a server of an earlier version can cause so many.
 const CONFLICTS_MAX: usize = 100;
-/// Before a job that was not executed is repeated.
+/// Before an invocation that was not executed is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Right after an election, a node may not know yet which commands the new leader has.
 const UNSUPPORTED_RETRIES_MAX: usize = 3;
@@ -55,7 +55,7 @@ pub(super) enum Failure {
 }
 
 impl<'a> Attempts<'a> {
-    /// For a job whose turn has come.
+    /// For an invocation whose turn has come.
     pub(super) fn new(
         runner: Runner<'a>,
         port: &'a Port,
@@ -67,7 +67,7 @@ impl<'a> Attempts<'a> {
             0..=2 => (Access::Shared, Freshness::Local),
             _ => (Access::Exclusive, Freshness::Current),
         };
-        let commit = Commit { service: &port.service, identity: &runner.job.identity };
+        let commit = Commit { service: &port.service, identity: &runner.invocation.identity };
         let (permit, conflicts, progress) = Default::default();
         Attempts { runner, port, commit, origin, turn, access, permit, wanted, conflicts, progress }
     }
@@ -100,7 +100,7 @@ impl<'a> Attempts<'a> {
         is_temporary && self.port.check_ready().is_ok() && age < OUTAGE_WAIT_MAX
     }
 
-    /// `None`: the job needs another attempt.
+    /// `None`: the invocation needs another attempt.
     async fn attempt(&mut self) -> Result<Option<Reply>, Failure> {
         self.get_permit().await?;
         if let Some((reply, change)) = self.decide_by_shortcut() {
@@ -123,7 +123,7 @@ impl<'a> Attempts<'a> {
         Ok(())
     }
 
-    /// True: the job must read again, when the other nodes have paused.
+    /// True: the invocation must read again, when the other nodes have paused.
     fn demand_exclusive_access(&mut self) -> bool {
         let is_lacking = self.access == Access::Shared && self.origin.term.is_some();
         if is_lacking {
@@ -216,14 +216,14 @@ impl<'a> Attempts<'a> {
         Ok((locks, freshness))
     }
 
-    /// Commits a decision. `None`: a lock has changed, and the job needs another attempt.
+    /// Commits a decision. `None`: a lock has changed, and the invocation needs another attempt.
     pub(super) async fn conclude(
         &mut self,
         Decision { copy, result }: Decision,
     ) -> Result<Option<Reply>, Failure> {
         self.origin.confirm_term().await?;
         let (reply, mut changes) = result?;
-        self.runner.job.check_limits(&changes)?;
+        self.runner.invocation.check_limits(&changes)?;
         let publications = self.runner.publications(&copy, &changes)?;
         self.progress.remove_committed(&mut changes)?;
         if !changes.is_empty() && !self.commit(&copy, changes).await? {

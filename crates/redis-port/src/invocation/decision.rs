@@ -6,7 +6,7 @@ use std::time::{Duration, SystemTime};
 use tenure_core::{FormatVersion, LockName};
 use tenure_service::{Freshness, NewTtl, Service};
 
-use super::{Job, Pacing, Program};
+use super::{Invocation, Pacing, Program};
 use crate::channels::Publication;
 use crate::error::Error;
 use crate::keys::{Auxiliary, Entry, LatchId};
@@ -14,7 +14,7 @@ use crate::reply::Reply;
 use crate::transaction::{Action, Change, Transaction};
 
 pub(super) struct Runner<'a> {
-    pub(super) job: &'a Job,
+    pub(super) invocation: &'a Invocation,
     pub(super) program: &'a Program,
     /// The locks of the copy. The API key covers them.
     pub(super) names: Cow<'a, [LockName]>,
@@ -32,14 +32,18 @@ pub(super) struct Decision {
 }
 
 impl<'a> Runner<'a> {
-    pub(super) fn new(job: &'a Job, program: &'a Program, pacing: &'a Pacing) -> Self {
-        let is_covered = |name: &LockName| job.identity.covers(name.as_str());
-        let mut names = Cow::from(&job.names);
-        if !job.identity.prefixes.is_empty() && !names.iter().all(is_covered) {
+    pub(super) fn new(
+        invocation: &'a Invocation,
+        program: &'a Program,
+        pacing: &'a Pacing,
+    ) -> Self {
+        let is_covered = |name: &LockName| invocation.identity.covers(name.as_str());
+        let mut names = Cow::from(&invocation.names);
+        if !invocation.identity.prefixes.is_empty() && !names.iter().all(is_covered) {
             names.to_mut().retain(is_covered);
         }
         Runner {
-            job,
+            invocation,
             program,
             names,
             pacing,
@@ -53,7 +57,7 @@ impl<'a> Runner<'a> {
         stored: Vec<Option<Entry>>,
         format: FormatVersion,
     ) -> Decision {
-        let mut copy = Transaction::new(self.job.database, self.now, &self.names, stored);
+        let mut copy = Transaction::new(self.invocation.database, self.now, &self.names, stored);
         copy.stored_latch = self.stored_latch;
         copy.is_select_refused = format < FormatVersion::AMEND;
         let reply = self.pacing.run(|| self.program.execute(&mut copy)).await;
@@ -69,7 +73,7 @@ impl<'a> Runner<'a> {
         if Auxiliary::of(key) == Some(Auxiliary::Latch) {
             return Err(Error::reserved_key(key));
         }
-        let (identity, names) = (&self.job.identity, self.names.to_mut());
+        let (identity, names) = (&self.invocation.identity, self.names.to_mut());
         identity.must_cover(database.lock_name(key))?;
         names.push(database.lock_name(key));
         self.program.add_names(*database, names);
@@ -90,7 +94,7 @@ impl<'a> Runner<'a> {
         else {
             return Ok(false);
         };
-        let is_stored = service.was_released_by(&self.job.identity, name, latch).await?;
+        let is_stored = service.was_released_by(&self.invocation.identity, name, latch).await?;
         self.stored_latch = is_stored.then_some(latch);
         Ok(is_stored)
     }
@@ -101,7 +105,7 @@ impl<'a> Runner<'a> {
         changes: &[Change],
     ) -> Result<Vec<Publication>, Error> {
         let about = changes.first().map(|change| &change.names[0]).or(self.names.first());
-        let (messages, identity) = (copy.messages().iter(), &self.job.identity);
+        let (messages, identity) = (copy.messages().iter(), &self.invocation.identity);
         messages
             .map(|(channel, message)| Publication::new(channel, message, about, identity))
             .collect()

@@ -31,7 +31,7 @@ pub(crate) use program::{Call, Program, QUEUED_BYTES_MAX, Watch};
 /// Redisson's watchdog extends as many locks in one script as its user has set.
 const SCRIPT_KEYS_MAX: usize = 32_000;
 
-pub(crate) struct Job {
+pub(crate) struct Invocation {
     identity: Arc<Identity>,
     database: Database,
     /// The locks of its keys in that database, and the watched ones; sorted and distinct.
@@ -52,7 +52,7 @@ impl Work {
     }
 }
 
-impl Job {
+impl Invocation {
     /// Checks the keys.
     pub(crate) fn new(
         identity: Arc<Identity>,
@@ -73,7 +73,7 @@ impl Job {
         if !work.is_script() {
             names.iter().try_for_each(|name| identity.must_cover(name))?;
         }
-        Ok(Job { identity, database, names, work, exceeded_limit: None })
+        Ok(Invocation { identity, database, names, work, exceeded_limit: None })
     }
 
     /// Applies the limits of the server and of the API key.

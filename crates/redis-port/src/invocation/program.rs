@@ -1,4 +1,4 @@
-//! What a job runs on the copy of its keys.
+//! What an invocation runs on the copy of its keys.
 
 use std::slice;
 use std::sync::{Arc, OnceLock};
