@@ -4,7 +4,7 @@
 
   <groupId>tenure</groupId>
   <artifactId>tenure-client</artifactId>
-  <version>0.2.0</version>
+  <version>0.3.0</version>
   <name>Tenure client</name>
   <description>Distributed locks with fencing tokens.</description>
   <licenses>

@@ -4,7 +4,7 @@
 
   <groupId>tenure</groupId>
   <artifactId>tenure-spring</artifactId>
-  <version>0.2.0</version>
+  <version>0.3.0</version>
   <name>Tenure for Spring</name>
   <description>Tenure in Spring Boot, ShedLock and Spring Integration.</description>
   <licenses>

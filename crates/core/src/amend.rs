@@ -66,7 +66,7 @@ impl NewTtl {
     }
 }
 
-/// Extends a grant of one lock, whatever its lease is now. Only earlier programs send it.
+/// Extends a grant of one lock, whatever its lease is now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RenewByToken {
     /// The lock.

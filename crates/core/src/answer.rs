@@ -71,6 +71,8 @@ pub enum Answer {
         /// Whether the outcome is recorded, the rerun is allowed, or the job was removed.
         is_accepted: bool,
     },
+    /// The answers to the writes of a transaction, the acquires first. None of them is a refusal.
+    Committed(Vec<Answer>),
     /// The command was refused and changed nothing.
     Refused(Box<Refusal>),
 }
@@ -452,6 +454,9 @@ pub enum Refusal {
     /// The grant has another deadline than the command expects.
     #[error("the grant has another deadline")]
     DeadlineChanged,
+    /// A lock is not as a transaction expects it.
+    #[error("a lock has changed")]
+    LockChanged,
     /// The session has ended.
     #[error("the session has ended")]
     SessionEnded(SessionEnd),

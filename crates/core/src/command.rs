@@ -20,6 +20,7 @@ use crate::row::{TakeIds, WriteRow};
 use crate::stored::format::FormatVersion;
 use crate::text::{KeyName, LockName, Note, Owner, Prefix, Reason, RequestId, TableName};
 use crate::time::{Time, WallTime};
+use crate::transaction::Transaction;
 
 /// Commands that are stored and applied together, with the time at which the batch was closed.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -142,6 +143,8 @@ pub enum Command {
     Amend(Box<Amend>),
     /// Extends a grant that may have been amended.
     RenewByToken(Box<RenewByToken>),
+    /// Changes several Redis keys, all or none.
+    Transaction(Box<Transaction>),
 }
 
 impl Command {

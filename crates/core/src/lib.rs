@@ -76,6 +76,7 @@ mod session_index;
 mod session_signals;
 mod text;
 mod time;
+mod transaction;
 mod unanswered;
 mod view;
 
@@ -133,6 +134,7 @@ pub use text::{
     BadText, KeyName, LockName, Note, Owner, Prefix, Reason, RequestId, RowKey, TableName, Topic,
 };
 pub use time::{Time, WallTime};
+pub use transaction::{Expected, KeyWrite, NewValue, Step, Transaction};
 pub use unanswered::{SubmitError, Superseded, Unready};
 pub use view::{
     FirstHolder, FoundLock, GrantView, HistoryEntry, HolderView, HolderWait, LockKind, LockState,

@@ -29,6 +29,8 @@ pub const LOCK_DELAY_MAX: Duration = Duration::from_secs(60);
 pub const AT_LEAST_MAX: Duration = TTL_MAX;
 /// Most permits of a semaphore.
 pub const PERMITS_MAX: u32 = 1 << 31;
+/// Most [bytes](crate::Step::bytes) of the steps of a transaction. It must fit into one entry of the log.
+pub const TRANSACTION_BYTES_MAX: usize = 2_000_000;
 /// Most locks in one request.
 pub const LOCKS_IN_REQUEST_MAX: usize = 256;
 /// Most acquires of a session in one request.

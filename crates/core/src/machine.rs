@@ -30,6 +30,7 @@ pub(crate) mod single_record;
 mod snapshot;
 pub(crate) mod state;
 mod tables;
+mod transaction;
 mod view;
 
 use crate::answer::{Answer, OperatorAction};
@@ -131,6 +132,7 @@ impl Machine {
             Command::Shorten(shorten) => self.shorten(shorten),
             Command::Amend(amend) => self.amend(amend),
             Command::RenewByToken(renew) => self.renew_by_token(renew),
+            Command::Transaction(transaction) => self.transact(transaction),
             Command::EndDelay(end) => self.end_only_delay(end),
             Command::Job(command) => self.change_job(command),
         }

@@ -36,6 +36,7 @@ impl Command {
             | Command::DropTable { .. }
             | Command::TakeIds(_) => WorkClass::New,
             Command::Job(job) if job.action.can_create() => WorkClass::New,
+            Command::Transaction(it) if it.has_acquire() => WorkClass::New,
             Command::Tick
             | Command::NewTerm
             | Command::RaiseEpoch { .. }
@@ -45,6 +46,7 @@ impl Command {
             | Command::KeepAlive { .. }
             | Command::Amend(_)
             | Command::Shorten(_)
+            | Command::Transaction(_)
             | Command::Release(_)
             | Command::Cancel(_)
             | Command::HandOver(_)
@@ -84,6 +86,7 @@ impl Command {
             Command::Cancel(it) => &it.caller,
             Command::HandOver(it) => &it.caller,
             Command::EndSession(it) => &it.caller,
+            Command::Transaction(it) => &it.caller,
             _ => return None,
         };
         Some(&caller.key)

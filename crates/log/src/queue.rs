@@ -474,6 +474,9 @@ pub(crate) fn approximate_bytes(command: &Command) -> usize {
             BASE_BYTES + acquire_bytes(acquire) + acquire.start.as_ref().map_or(0, |_| JOB_BYTES)
         }
         Command::Amend(amend) => BASE_BYTES + amend.name.as_str().len() + amend.note.as_str().len(),
+        Command::Transaction(it) => {
+            BASE_BYTES + it.steps.iter().map(tenure_core::Step::bytes).sum::<usize>()
+        }
         Command::Job(job) => JOB_BYTES + job.name.as_str().len(),
         Command::PutKey(key) => {
             BASE_BYTES + key.prefixes.iter().map(|prefix| prefix.as_str().len() + 2).sum::<usize>()

@@ -114,6 +114,7 @@ fn grows_state(command: &Command) -> bool {
         | Command::MakeTable { .. }
         | Command::TakeIds(_) => true,
         Command::WriteRow(write) => write.put != Put::Nothing,
+        Command::Transaction(transaction) => transaction.has_acquire(),
         Command::Job(job) => job.action.can_create(),
         Command::Tick
         | Command::NewTerm

@@ -20,9 +20,9 @@ use crate::origin::{Departure, Origin};
 use crate::reply::{Protocol, Reply};
 use crate::request::Parser;
 use crate::session::{Session, Step, secret_of_login};
-use crate::term::{Term, Terms};
 use crate::{Client, Port, Socket, Stream};
 use in_progress::InProgress;
+use tenure_roster::{Enrollment, Enrollments};
 
 /// Commands in progress, and the bytes that they and their replies can take, above which no more are read.
 const COMMANDS_MAX: usize = 1_024;
@@ -65,7 +65,7 @@ struct Connection<'a> {
     is_replying: bool,
     departure: &'a Departure<'a>,
     /// `None` on a single node.
-    term: Option<Term<'a>>,
+    enrollment: Option<Enrollment<'a>>,
 }
 
 impl Port {
@@ -96,7 +96,7 @@ impl Port {
                 is_accepting: true,
                 is_replying: true,
                 departure: &departure,
-                term: self.terms.as_ref().map(Terms::current),
+                enrollment: self.enrollments.as_ref().map(Enrollments::current),
             };
             tokio::select! {
                 biased;
@@ -110,7 +110,7 @@ impl Port {
 
 impl Connection<'_> {
     async fn run(&mut self, mut closing: BoxFuture<'_, ()>) {
-        let mut term_ended = pin!(OptionFuture::from(self.term.map(Term::ended)));
+        let mut enrollment_ended = pin!(OptionFuture::from(self.enrollment.map(Enrollment::ended)));
         while self.is_accepting || !self.in_progress.is_empty() {
             let is_reading = self.is_accepting && self.has_room();
             let is_subscribed = is_reading && !self.session.subscriptions.is_empty();
@@ -124,7 +124,7 @@ impl Connection<'_> {
                 biased;
                 Some(response) = self.in_progress.next() => self.respond(response).await,
                 () = &mut closing, if self.is_accepting => self.is_accepting = false,
-                Some(()) = &mut term_ended, if self.is_accepting => self.is_accepting = false,
+                Some(()) = &mut enrollment_ended, if self.is_accepting => self.is_accepting = false,
                 read = self.stream.read_buf(&mut self.input), if is_reading => {
                     self.is_accepting = read.is_ok_and(|bytes| bytes > 0);
                     self.check_presence().await;
@@ -212,7 +212,7 @@ impl Connection<'_> {
                 let (port, pacing, is_scan) = (self.port, self.pacing, invocation.is_scan());
                 let origin = Origin::new(
                     self.departure,
-                    self.term,
+                    self.enrollment,
                     &port.service,
                     invocation.changeable_names(),
                 );

@@ -150,6 +150,12 @@ impl Error {
     }
 }
 
+impl From<tenure_roster::Unconfirmed> for Error {
+    fn from(reason: tenure_roster::Unconfirmed) -> Self {
+        Error::unavailable(reason.0)
+    }
+}
+
 impl From<tenure_service::Error> for Error {
     fn from(error: tenure_service::Error) -> Self {
         let why = error.detail.as_deref().unwrap_or(&error.title);

@@ -29,7 +29,7 @@ pub(crate) use pacing::Pacing;
 pub(crate) use program::{Call, Program, QUEUED_BYTES_MAX, Watch};
 
 /// Redisson's watchdog extends as many locks in one script as its user has set.
-const SCRIPT_KEYS_MAX: usize = 32_000;
+const NAMES_MAX: usize = 32_000;
 
 pub(crate) struct Invocation {
     identity: Arc<Identity>,
@@ -65,9 +65,8 @@ impl Invocation {
         }
         names.sort();
         names.dedup();
-        let max = if work.is_script() { SCRIPT_KEYS_MAX } else { limits::LOCKS_IN_REQUEST_MAX };
-        if names.len() > max {
-            return Err(Error::limit(format_args!("it has more than {max} keys")));
+        if names.len() > NAMES_MAX {
+            return Err(Error::limit(format_args!("it has more than {NAMES_MAX} keys")));
         }
         // A script may select another database, or use a key as a channel. Its keys are checked when it uses them.
         if !work.is_script() {

@@ -127,8 +127,8 @@ pub(crate) struct Entry {
     pub(crate) value: Value,
     /// `None`: the key has no TTL.
     pub(crate) expires_in: Option<Duration>,
-    /// The token, if the holder is a Redis client.
-    pub(crate) token: Option<Token>,
+    /// That of the first holder; zero if there is none.
+    pub(crate) token: Token,
     /// The grant, if the holder is a Redis client.
     pub(crate) grant: Option<Grant>,
     /// Whether the caller may change the grant: it was made with the same API key.
@@ -162,7 +162,7 @@ impl Entry {
         if let Some(value) =
             stored.and_then(|it| Value::decode(it, holder.redis_details.as_deref()))
         {
-            (entry.value, entry.token) = (value, Some(holder.token));
+            entry.value = value;
             entry.expires_in.take_if(|left| *left > TTL_MAX);
         }
         entry
@@ -180,7 +180,7 @@ impl Entry {
             Some(Entry {
                 value: Value::decode(stored.value, stored.details.as_deref())?,
                 expires_in: (!stored.has_no_ttl).then_some(expires_in),
-                token: Some(token),
+                token,
                 grant: Some(Grant { lease, expires_at, expires_in }),
                 is_own: key == *caller,
             })
@@ -190,6 +190,6 @@ impl Entry {
 
     fn of_native(token: Token, expires_in: Duration) -> Self {
         let value = Value::Native(format!("tenure:{token}").as_bytes().into());
-        Entry { value, expires_in: Some(expires_in), token: None, grant: None, is_own: false }
+        Entry { value, expires_in: Some(expires_in), token, grant: None, is_own: false }
     }
 }

@@ -6,12 +6,11 @@
 //!    accepted the connection, and is its [`Client`].
 //! 2. `session` checks the API key, and answers what concerns only the connection or the node. In `commands`, a command on
 //!    keys, a script or the queue of `MULTI` becomes an `Invocation`.
-//! 3. The invocation waits for the earlier ones on its keys (`key_order`), and for the right of its node to execute (`term`).
+//! 3. It waits for the earlier ones on its keys at this node (`key_order`).
 //! 4. `invocation` reads the locks, and runs the command or the `script` on a private copy of them, a `transaction`. The
 //!    usual acquire and release take a shortcut.
-//! 5. `origin` checks that the term has lasted, and that the client has not given up the command.
-//! 6. Each changed key is one command of the service. That fails if the grant has ended or has another value, and then
-//!    the invocation reads again.
+//! 5. `origin` checks that the enrollment has lasted, and that the client has not given up the command.
+//! 6. The changes are written on the condition that the keys are as they were read. Otherwise the invocation reads again.
 //!
 //! Beside the commands, `channels` wakes waiters at all nodes (`peers`), and `sentinel` sends all clients to one node.
 
@@ -37,7 +36,6 @@ mod script;
 mod sentinel;
 mod session;
 mod subscriptions;
-mod term;
 mod transaction;
 mod verb;
 
@@ -46,12 +44,18 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use tenure_core::KeyName;
+use tenure_roster::Enrollments;
+pub use tenure_roster::Sentinel;
+use tenure_runtime::SystemRuntime;
 use tenure_service::{Identity, Limited, Messages, NotIdentified, Service};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
+use tokio::time::timeout;
 
 pub use access_log::AccessLine;
 use channels::Channels;
@@ -59,32 +63,24 @@ pub use error::{Reason, refusal_of_connection};
 use key_order::KeyOrder;
 use script::Scripts;
 use sentinel::SentinelState;
-use term::Terms;
 
 /// Kinds of rejected commands that are logged. A client can invent any number of commands.
 const LOGGED_KINDS_MAX: usize = 64;
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What all connections share.
 pub struct Port {
     service: Service,
     key_order: KeyOrder,
     /// `None`: no other server has the same locks.
-    terms: Option<Terms>,
+    enrollments: Option<Enrollments>,
+    left: Notify,
     sentinel: Option<SentinelState>,
     channels: Channels,
     scripts: Scripts,
     cursors: scan::Cursors,
     connections_opened: AtomicI64,
     logged_kinds: Mutex<HashSet<(Reason, String)>>,
-}
-
-/// How a node answers as a Sentinel.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sentinel {
-    /// The name of the master.
-    pub name: String,
-    /// Host and port of this node; `None`: those that the client has connected to.
-    pub advertise: Option<(String, u16)>,
 }
 
 /// The server's side of one connection.
@@ -134,17 +130,20 @@ pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
 
 impl Port {
-    /// A port in front of this service.
+    /// A port in front of this service. Must be called within a tokio runtime.
     pub fn new(service: Service, sentinel: Option<Sentinel>) -> Self {
         let (key_order, scripts, cursors, connections_opened, logged_kinds) = Default::default();
         let has_other_nodes = service.backend().status().is_shared();
         let channels = Channels::new(service.clone(), has_other_nodes);
-        let terms = has_other_nodes.then(|| Terms::new(service.clone(), sentinel.clone()));
+        let runtime = Arc::new(SystemRuntime::current());
+        let enrollments =
+            has_other_nodes.then(|| Enrollments::new(service.clone(), runtime, sentinel.clone()));
         let sentinel = sentinel.map(SentinelState::new);
         Port {
             service,
             key_order,
-            terms,
+            enrollments,
+            left: Notify::new(),
             sentinel,
             channels,
             scripts,
@@ -161,11 +160,14 @@ impl Port {
         draining: BoxFuture<'a, ()>,
     ) -> BoxFuture<'a, ()> {
         Box::pin(async {
-            let Some(terms) = &self.terms else { return self.channels.run(messages).await };
-            let sentinel = self.sentinel.as_ref().map(|it| it.run(&self.service, terms, messages));
+            let Some(enrollments) = &self.enrollments else {
+                return self.channels.run(messages).await;
+            };
+            let sentinel =
+                self.sentinel.as_ref().map(|it| it.run(&self.service, enrollments, messages));
             tokio::join!(
                 self.channels.run(messages),
-                terms.run(messages, draining),
+                self.stay_enrolled(enrollments, messages, draining),
                 OptionFuture::from(sentinel)
             );
         })
@@ -173,7 +175,33 @@ impl Port {
 
     /// Tells the other nodes that this one executes no more commands. Needs [`Self::run`] and the backend.
     pub async fn leave(&self) {
-        OptionFuture::from(self.terms.as_ref().map(Terms::leave)).await;
+        let Some(enrollments) = &self.enrollments else { return };
+        enrollments.leave();
+        // Otherwise they wait until its session expires.
+        let _ = timeout(LEAVE_TIMEOUT, self.left.notified()).await;
+    }
+
+    /// Messages let the other nodes read each change of the roster at once.
+    async fn stay_enrolled(
+        &self,
+        enrollments: &Enrollments,
+        messages: &Messages,
+        draining: BoxFuture<'_, ()>,
+    ) {
+        let (sender, mut receiver) = peers::open(messages, "roster", peers::PeerId::random());
+        let exchange = async {
+            loop {
+                tokio::select! {
+                    () = enrollments.written() => sender.send(&[]).await,
+                    _ = receiver.next() => enrollments.refresh(),
+                }
+            }
+        };
+        tokio::select! {
+            () = enrollments.run(draining) => sender.send(&[]).await,
+            () = exchange => {}
+        }
+        self.left.notify_one();
     }
 
     /// Logs the first rejection of each kind, because cache layers hide errors.

@@ -1,7 +1,7 @@
 //! Keeps a command from writing after its client has given it up.
 //!
 //! Such a client repeats the command at another node, and goes on. A late release would end its next grant, which can even
-//! have the same value. Sentinels move a client only after the term has ended, but a load balancer can do so at any time.
+//! have the same value. Sentinels move a client only after the enrollment has ended, but a load balancer can do so at any time.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
@@ -12,8 +12,8 @@ use tenure_service::Service;
 
 use crate::Socket;
 use crate::error::Error;
-use crate::term::Term;
 use crate::transaction::Change;
+use tenure_roster::Enrollment;
 
 /// Whether the client of a connection has left.
 pub(crate) struct Departure<'a> {
@@ -31,7 +31,7 @@ pub(crate) struct Departure<'a> {
 pub(crate) struct Origin<'a> {
     departure: &'a Departure<'a>,
     /// `None` on a single node.
-    pub(crate) term: Option<Term<'a>>,
+    pub(crate) enrollment: Option<Enrollment<'a>>,
     pub(crate) arrival: Moment,
     /// From when it may have been in the socket.
     waiting_since: Moment,
@@ -77,14 +77,14 @@ impl<'a> Origin<'a> {
     /// For a command that arrives now, and can end the grants of these locks.
     pub(crate) fn new(
         departure: &'a Departure<'a>,
-        term: Option<Term<'a>>,
+        enrollment: Option<Enrollment<'a>>,
         service: &Service,
         names: &[LockName],
     ) -> Self {
         let (arrival, mut known) = (system_time(), Vec::new());
         let waiting_since = Moment::from_micros(departure.read_at_micros.load(Relaxed));
         if !names.is_empty()
-            && term.is_some_and(|term| !term.has_lapsed_since(waiting_since))
+            && enrollment.is_some_and(|enrollment| !enrollment.has_lapsed_since(waiting_since))
             && !departure.has_been_full.load(Relaxed)
             && let Ok((locks, _)) = service.local_occupancies(names)
         {
@@ -94,13 +94,13 @@ impl<'a> Origin<'a> {
             }));
             known.sort_unstable();
         }
-        Origin { departure, term, arrival, waiting_since, known }
+        Origin { departure, enrollment, arrival, waiting_since, known }
     }
 
-    /// Succeeds if all reads and writes so far were within the term of the connection.
-    pub(crate) async fn confirm_term(&self) -> Result<(), Error> {
-        let Some(term) = self.term else { return Ok(()) };
-        term.confirm(self.arrival).await
+    /// Succeeds if all reads and writes so far were within the enrollment of the connection.
+    pub(crate) async fn confirm_enrollment(&self) -> Result<(), Error> {
+        let Some(enrollment) = self.enrollment else { return Ok(()) };
+        Ok(enrollment.confirm(self.arrival).await?)
     }
 
     /// Must be called between the read and the write.
@@ -111,15 +111,15 @@ impl<'a> Origin<'a> {
         is_release_by_value: bool,
     ) -> Result<(), Error> {
         // No later grant can have begun while the only node was stalled.
-        let is_harmless = self.term.is_none() && is_release_by_value;
+        let is_harmless = self.enrollment.is_none() && is_release_by_value;
         if self.departure.is_during_stall.load(Relaxed) && !is_harmless {
             return Err(Error::unavailable(
                 "the connection was closed while the server was stalled",
             ));
         }
-        if let Some(term) = self.term
+        if let Some(enrollment) = self.enrollment
             && changes.iter().any(|change| self.can_undo_later_write(service, change))
-            && (term.has_lapsed_since(self.waiting_since) || self.departure.has_happened())
+            && (enrollment.has_lapsed_since(self.waiting_since) || self.departure.has_happened())
         {
             return Err(Error::unavailable("the lock has changed while the command was waiting"));
         }

@@ -8,8 +8,8 @@ use crate::error::Error;
 
 pub(crate) const COMMAND_BYTES_MAX: usize = 256 * 1024;
 pub(crate) const WORDS_MAX: usize = 2_048;
-/// `EVAL` and `EVALSHA` can have this many times as much, for their keys.
-const SCRIPT_FACTOR: usize = 32;
+/// Scripts and deletions can have this many times as much, for their keys.
+const MANY_KEYS_FACTOR: usize = 32;
 /// The longest line with a length: `$`, ten digits and the line end.
 const LENGTH_LINE_BYTES_MAX: usize = 13;
 
@@ -72,8 +72,9 @@ impl Parser {
     /// By how much the command may exceed the limits, as far as it is known. Lower limits are those before a login.
     fn factor(&self, input: &[u8], bytes_max: usize) -> usize {
         let name = self.words.first().map(|name| UpperCase::of(&input[name.clone()]));
-        let can_be_script = name.is_none_or(|name| matches!(name.bytes(), b"EVAL" | b"EVALSHA"));
-        if can_be_script && bytes_max == COMMAND_BYTES_MAX { SCRIPT_FACTOR } else { 1 }
+        let can_have_many = name
+            .is_none_or(|name| matches!(name.bytes(), b"EVAL" | b"EVALSHA" | b"DEL" | b"UNLINK"));
+        if can_have_many && bytes_max == COMMAND_BYTES_MAX { MANY_KEYS_FACTOR } else { 1 }
     }
 }
 

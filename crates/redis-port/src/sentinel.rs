@@ -1,4 +1,4 @@
-//! A node as a Sentinel. The master is the oldest one in the roster, so it changes only when its term or its process has ended.
+//! A node as a Sentinel. The master is the oldest one in the roster, so it changes only when its enrollment or its process has ended.
 
 mod earlier;
 mod probe;
@@ -17,9 +17,7 @@ use crate::Sentinel;
 use crate::error::{Error, shown};
 use crate::reply::Reply;
 use crate::request::UpperCase;
-use crate::term::{Address, Node, Terms};
-
-pub(crate) const SWITCH_CHANNEL: &[u8] = b"+switch-master";
+use tenure_roster::{Address, Enrollments, Node};
 
 pub(crate) struct SentinelState {
     settings: Sentinel,
@@ -41,11 +39,15 @@ pub(crate) struct Switch {
 }
 
 impl Switch {
-    /// The text for a client that has connected to this address.
-    pub(crate) fn message(&self, local: Option<SocketAddr>) -> Option<Bytes> {
+    /// Channels and texts for a client that has connected to this address. node-redis subscribes only to the second.
+    pub(crate) fn messages(&self, local: Option<SocketAddr>) -> Option<[(Bytes, Bytes); 2]> {
         let to = self.to.clone().or(local.map(address_of))?;
         let from = self.from.as_ref().unwrap_or(&to);
-        Some(format!("{} {} {} {} {}", self.name, from.0, from.1, to.0, to.1).into())
+        let failed = format!("{} {} {}", self.name, from.0, from.1);
+        Some([
+            ("+switch-master".into(), format!("{failed} {} {}", to.0, to.1).into()),
+            ("+sdown".into(), format!("master {failed}").into()),
+        ])
     }
 }
 
@@ -62,15 +64,15 @@ impl SentinelState {
     /// Executes `SENTINEL` on a ready node.
     pub(crate) fn execute(
         &self,
-        terms: Option<&Terms>,
+        enrollments: Option<&Enrollments>,
         arguments: &[Bytes],
         local: Option<SocketAddr>,
     ) -> Result<Reply, Error> {
         let Some((subcommand, rest)) = arguments.split_first() else {
             return Err(Error::arity(b"sentinel"));
         };
-        let (others, own_name) = (self.others(terms), &self.settings.name);
-        let address = self.master(terms)?.or(local.map(address_of)).ok_or_else(|| {
+        let (others, own_name) = (self.others(enrollments), &self.settings.name);
+        let address = self.master(enrollments)?.or(local.map(address_of)).ok_or_else(|| {
             Error::usual("Tenure has no address for a client of a Unix socket: set redis.advertise")
         })?;
         let master = || {
@@ -98,66 +100,78 @@ impl SentinelState {
     }
 
     /// Never returns.
-    pub(crate) async fn run(&self, service: &Service, terms: &Terms, messages: &Messages) {
+    pub(crate) async fn run(
+        &self,
+        service: &Service,
+        enrollments: &Enrollments,
+        messages: &Messages,
+    ) {
         tokio::join!(
-            self.announce_ended_terms(terms),
-            self.probe_after_gaps(terms, messages),
-            self.join_earlier(service, terms, messages)
+            self.announce_ended_enrollments(enrollments),
+            self.probe_after_gaps(enrollments, messages),
+            self.join_earlier(service, enrollments, messages)
         );
     }
 
-    async fn announce_ended_terms(&self, terms: &Terms) {
-        let (mut changes, mut listed) = (terms.nodes(), self.listed(terms));
+    async fn announce_ended_enrollments(&self, enrollments: &Enrollments) {
+        let (mut changes, mut listed) = (enrollments.nodes(), self.listed(enrollments));
         while changes.changed().await.is_ok() {
-            let before = std::mem::replace(&mut listed, self.listed(terms));
+            let before = std::mem::replace(&mut listed, self.listed(enrollments));
             let [old, new] = [&before, &listed].map(|nodes| nodes.first()?.address.as_ref());
             if let Some((host, port)) = new.filter(|_| new != old) {
                 tracing::info!(event = "redis_master", host, port);
             }
-            for Node { id, term, address, .. } in before {
-                if id != terms.id && !listed.iter().any(|node| (node.id, node.term) == (id, term)) {
-                    self.announce(terms, address);
+            for Node { id, enrollment, address, .. } in before {
+                if id != enrollments.id
+                    && !listed.iter().any(|node| (node.id, node.enrollment) == (id, enrollment))
+                {
+                    self.announce(enrollments, address);
                 }
             }
         }
     }
 
-    fn announce(&self, terms: &Terms, from: Option<Address>) {
-        if let Ok(to) = self.master(Some(terms)) {
+    fn announce(&self, enrollments: &Enrollments, from: Option<Address>) {
+        if let Ok(to) = self.master(Some(enrollments)) {
             self.switches.send_replace(Switch { name: self.settings.name.clone(), from, to });
         }
     }
 
     /// `None`: this node has no single address, and names itself.
-    fn master(&self, terms: Option<&Terms>) -> Result<Option<Address>, Error> {
+    fn master(&self, enrollments: Option<&Enrollments>) -> Result<Option<Address>, Error> {
         let own = &self.settings.advertise;
         let is_usable = |it: &Address| self.is_reachable(it) && !self.refusing.lock().contains(it);
-        let master = self.addresses(terms).find(is_usable).or(own.clone());
+        let master = self.addresses(enrollments).find(is_usable).or(own.clone());
         // A node that is cut off stays ready for some seconds. It must not call clients to itself.
-        if master == *own && terms.is_some_and(|it| it.current().has_lapsed_since(system_time())) {
+        if master == *own
+            && enrollments.is_some_and(|it| it.current().has_lapsed_since(system_time()))
+        {
             return Err(Error::unavailable("another node may be the master by now"));
         }
         Ok(master)
     }
 
     /// The other Sentinels.
-    fn others(&self, terms: Option<&Terms>) -> BTreeSet<Address> {
+    fn others(&self, enrollments: Option<&Enrollments>) -> BTreeSet<Address> {
         let is_other = |address: &Address| Some(address) != self.settings.advertise.as_ref();
         let earlier = self.earlier.lock().clone().into_keys();
-        self.addresses(terms)
+        self.addresses(enrollments)
             .chain(earlier)
             .filter(|it| is_other(it) && self.is_reachable(it))
             .collect()
     }
 
-    fn addresses(&self, terms: Option<&Terms>) -> impl Iterator<Item = Address> {
-        terms.into_iter().flat_map(|terms| self.listed(terms)).filter_map(|node| node.address)
+    fn addresses(&self, enrollments: Option<&Enrollments>) -> impl Iterator<Item = Address> {
+        enrollments
+            .into_iter()
+            .flat_map(|enrollments| self.listed(enrollments))
+            .filter_map(|node| node.address)
     }
 
     /// The ready Sentinels for this master, the oldest first.
-    fn listed(&self, terms: &Terms) -> Vec<Node> {
+    fn listed(&self, enrollments: &Enrollments) -> Vec<Node> {
         let is_sentinel = |node: &&Node| node.sentinel.as_ref() == Some(&self.settings.name);
-        terms.nodes().borrow().iter().filter(is_sentinel).cloned().collect()
+        enrollments.nodes().borrow().iter().filter(is_sentinel).cloned().collect()
     }
 
     /// Whether this node can send its clients there. A loopback address is useless on other machines.

@@ -114,7 +114,7 @@ impl<'a> Session<'a> {
             }
             b"SENTINEL" if let Some(sentinel) = &self.port.sentinel => {
                 self.port.check_ready()?;
-                sentinel.execute(self.port.terms.as_ref(), arguments, client.local_address())
+                sentinel.execute(self.port.enrollments.as_ref(), arguments, client.local_address())
             }
             b"ECHO" | b"SELECT" | b"INFO" | b"ROLE" | b"TIME" | b"CONFIG" | b"CLUSTER"
             | b"WAIT" | b"WAITAOF" => {

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use crate::channels::{Filter, FilterKind, Publication, Subscriber};
 use crate::error::Error;
 use crate::reply::Reply;
-use crate::sentinel::{SWITCH_CHANNEL, Switch};
+use crate::sentinel::Switch;
 use crate::{Client, Port};
 
 /// Messages that wait for a client. With one more, its connection is closed.
@@ -121,10 +121,12 @@ impl<'a> Subscriptions<'a> {
     }
 
     fn pushes_of_switch(&self, switch: &Switch) -> Vec<Vec<Reply>> {
-        let Some(message) = switch.message(self.local_address) else { return Vec::new() };
-        let channel = Bytes::from_static(SWITCH_CHANNEL);
-        let filters = self.filters.iter().filter(|filter| filter.matches(&channel));
-        filters.map(|filter| push(filter, &channel, &message)).collect()
+        let mut pushes = Vec::new();
+        for (channel, message) in switch.messages(self.local_address).into_iter().flatten() {
+            let filters = self.filters.iter().filter(|filter| filter.matches(&channel));
+            pushes.extend(filters.map(|filter| push(filter, &channel, &message)));
+        }
+        pushes
     }
 
     fn subscriber(

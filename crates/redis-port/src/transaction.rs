@@ -13,7 +13,7 @@ pub(crate) mod tests;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_core::LockName;
+use tenure_core::{Expected, LockName};
 
 use crate::error::{Error, Reason, shown};
 use crate::keys::{Database, Entry, LatchId, NO_TTL, Value};
@@ -157,6 +157,17 @@ impl Transaction {
         self.keys.iter().filter(|key| key.was_read).nth(1).is_some()
     }
 
+    /// What the run depends on, sorted by name.
+    pub(crate) fn expectations(&self) -> impl Iterator<Item = (&LockName, Expected)> {
+        self.keys.iter().filter(|key| key.was_read).map(|key| (&key.name, key.expected()))
+    }
+
+    /// Those of its expectations that no write checks.
+    pub(crate) fn unchanged_keys(&self) -> (Vec<LockName>, Vec<Expected>) {
+        let keys = self.keys.iter().filter(|key| key.was_read && !key.is_changed());
+        keys.map(|key| (key.name.clone(), key.expected())).unzip()
+    }
+
     fn position(&self, name: &[u8]) -> Option<usize> {
         self.keys.binary_search_by_key(&name, |key| key.name.as_str().as_bytes()).ok()
     }
@@ -189,9 +200,9 @@ impl Transaction {
         Ok(key.value())
     }
 
-    /// A write without a condition or an earlier read is that of a cache.
+    /// A new key without a condition or an earlier read is that of a cache.
     fn require_read(&mut self, key: &[u8]) -> Result<(), Error> {
-        match self.key(key)?.was_read {
+        match self.key(key)?.was_read || self.exists(key)? {
             true => Ok(()),
             false => {
                 Err(Error::unsupported("acquire a key with SET NX, and keep other data in Redis"))
@@ -251,6 +262,18 @@ impl Key {
                 self.was_stored_ttl_read = self.stored.is_some();
                 self.stored.as_ref()?.expires_in
             }
+        }
+    }
+
+    fn expected(&self) -> Expected {
+        let Some(stored) = &self.stored else { return Expected::Available };
+        let needs_deadline = self.was_stored_ttl_read || self.is_watched;
+        match stored.grant {
+            _ if !self.was_value_read && !needs_deadline && self.write.is_none() => {
+                Expected::Unavailable
+            }
+            Some(it) => Expected::Lease(it.lease, needs_deadline.then_some(it.expires_at)),
+            None => Expected::Token(stored.token),
         }
     }
 

@@ -56,6 +56,9 @@ pub trait Backend: Any + Debug + Send + Sync {
     /// Whether the grant of a request without an id is released if its caller is gone.
     fn releases_undelivered_grants(&self) -> bool;
 
+    /// Whether it reads several locks at one instant, and executes a [`Command::Transaction`].
+    fn has_transactions(&self) -> bool;
+
     /// One lock; an unused one is free.
     fn lock<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, LockView>;
 

@@ -6,6 +6,7 @@ mod options;
 mod table;
 mod three_nodes;
 mod turns;
+mod two_keys;
 
 use std::path::Path;
 
@@ -23,6 +24,11 @@ pub fn run(program: &Path, options: &CycleOptions) -> Result<(), BenchError> {
     let (rounds, period) = (options.rounds(), options.period);
     let turns = Turns { program, beside: &options.beside, rounds, period };
     println!("{}", setting::describe(options::COMMAND, &[setting::ETCD, setting::REDIS], rounds));
+    if options.two_keys {
+        let loads = two_keys::measure(&turns, options.one_node_clients())?;
+        println!("\nTwo keys, at three Redis ports:\n\n{}", table::one_node(&loads));
+        return Ok(());
+    }
     if options.has_nodes("1") {
         let mut loads = Vec::new();
         for delays in options.one_node_delays() {

@@ -84,6 +84,28 @@ pub(crate) fn start_cluster(
     Ok((nodes, members))
 }
 
+/// Starts a cluster, or as many servers over the database at `url`, and waits until each Redis port grants locks.
+pub(crate) async fn start_redis_ports(
+    program: &Path,
+    url: Option<&str>,
+) -> Result<(Vec<OwnServer>, Vec<Redis>), BenchError> {
+    let nodes = (0..MEMBERS).map(|_| OwnServer::new(program, CONFIG));
+    let (mut nodes, mut ports) = (nodes.collect::<Result<Vec<_>, _>>()?, Vec::new());
+    if url.is_none() {
+        form_cluster(nodes.iter_mut().map(|node| &mut node.server), Ok)
+            .map_err(BenchError::io(STARTING))?;
+    }
+    for node in &mut nodes {
+        let address = free_address();
+        node.store = url.map(str::to_owned);
+        node.server.set_flag("--redis-listen", address);
+        node.spawn().map_err(BenchError::io(STARTING))?;
+        ports.push(Redis { address, password: Some(KEY), process: node.process() });
+    }
+    until_serving(&ports).await?;
+    Ok((nodes, ports))
+}
+
 /// Starts a cluster of etcd, and waits until each member grants locks.
 pub(crate) async fn start_etcd(
     members: usize,

@@ -13,6 +13,7 @@ mod promise;
 mod redis_keys;
 mod request;
 mod resources;
+mod roster;
 mod state;
 mod tables;
 mod token;
@@ -190,6 +191,13 @@ impl Checker {
     /// A row was committed.
     pub(crate) fn row_written(&self, name: &RowName, record: Option<RowRecord>) {
         self.check(|state, now| {
+            if *name.table() == tenure_core::TableName::of_redis_port() {
+                record
+                    .iter()
+                    .flat_map(|it| &it.row)
+                    .for_each(|row| state.roster.committed(&row.value, now));
+                return Ok(());
+            }
             let Some(happened) = state.tables.committed(name, record.clone(), now)? else {
                 return Ok(());
             };
@@ -200,6 +208,11 @@ impl Checker {
             });
             Ok(())
         });
+    }
+
+    /// A node of the Redis port was asked at this true time, and has confirmed its enrollment.
+    pub(crate) fn enrollment_confirmed(&self, node: u64, number: u64, asked_at: u64) {
+        self.check(|state, _| state.roster.confirmed((node, number), asked_at));
     }
 
     /// A client learned that it holds a lock, or for how much longer.

@@ -19,7 +19,7 @@ struct Arguments {
     lines: usize,
 }
 
-const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--crowded] [--clocks-apart N] [--calm | --minority] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
+const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--crowded] [--clocks-apart N] [--calm | --minority] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--roster] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
 
   --seed N              replays one seed and shows the end of its trace
   --seeds COUNT         runs this many seeds, beginning with --seed or 0
@@ -35,6 +35,7 @@ const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-wri
   --redis-keys          clients set, change and delete Redis keys
   --tables              clients write rows and follow their changes, instead of taking locks
   --resources           clients work on resources
+  --roster              the servers enroll as nodes of the Redis port
   --cluster NODES       the servers are nodes of one cluster, without a database
   --growing             the cluster begins as one node
   --lost-disks          nodes of the cluster lose their disks, and are added again under the same id
@@ -75,6 +76,7 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--redis-keys" => arguments.plan.workload = WorkloadKind::RedisKeys,
             "--tables" => arguments.plan.workload = WorkloadKind::Rows,
             "--resources" => arguments.plan.workload = WorkloadKind::Resources,
+            "--roster" => arguments.plan.roster = true,
             "--growing" => arguments.plan.grows = true,
             "--cluster" => arguments.plan.nodes = Some(usize::try_from(number()?).unwrap_or(3)),
             "--all-lines" => arguments.lines = usize::MAX,

@@ -4,6 +4,7 @@
 mod final_checks;
 mod nemesis;
 mod plan;
+mod roster;
 mod state;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -194,6 +195,7 @@ impl RunState {
     }
 
     fn execute(&self) {
+        let rosters = roster::Rosters::start(self);
         let failed = || self.checker.violation().is_some();
         let done = || self.clients.iter().all(|client| client.lock().journal.lock().is_done);
         let is_light = || Duration::from_micros(self.world.now()) > self.dark_until;
@@ -211,6 +213,10 @@ impl RunState {
             return self.checker.report("G5", format!("clients never came to rest: {journals:?}"));
         }
         self.last_lives_end();
+        self.run_for(REST_MAX, || rosters.are_settled());
+        if !rosters.are_settled() {
+            return self.checker.report("roster", "the servers never agreed on it".to_owned());
+        }
         if self.drawn.workload == WorkloadKind::Jobs {
             self.jobs_run();
         }

@@ -4,7 +4,7 @@ use super::Finding;
 use super::tree::Tree;
 
 /// The crates of the workspace, and those on which each may depend.
-const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 21] = [
+const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 22] = [
     ("tenure-core", &[]),
     ("tenure-runtime", &[]),
     ("tenure-store", &[]),
@@ -37,7 +37,11 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 21] = [
             "tenure-api",
         ],
     ),
-    ("tenure-redis-port", &["tenure-core", "tenure-api", "tenure-runtime", "tenure-service"]),
+    ("tenure-roster", &["tenure-core", "tenure-runtime", "tenure-service"]),
+    (
+        "tenure-redis-port",
+        &["tenure-core", "tenure-api", "tenure-runtime", "tenure-service", "tenure-roster"],
+    ),
     (
         "tenure-server",
         &[
@@ -74,6 +78,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 21] = [
             "tenure-database",
             "tenure-log",
             "tenure-service",
+            "tenure-roster",
             "tenure",
         ],
     ),

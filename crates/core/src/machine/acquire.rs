@@ -258,7 +258,7 @@ impl Machine {
 
     /// A busy lock refuses requests for another kind or size. After a resize, requests may name any size if
     /// their weight fits.
-    fn check_kinds(&self, wants: &[Want]) -> RuleResult<()> {
+    pub(super) fn check_kinds(&self, wants: &[Want]) -> RuleResult<()> {
         for want in wants {
             let Some(lock) = self.state.locks.get(&want.name).filter(|lock| !lock.is_idle()) else {
                 continue;
@@ -282,14 +282,7 @@ impl Machine {
     /// Checks all limits that a new ticket could exceed.
     fn check_bounds(&self, request: &Acquire, free: bool) -> RuleResult<()> {
         let wants = request.wants.len() as u32;
-        let tokens_end = if self.mode == Mode::SingleRecord {
-            limits::TOKEN_END
-        } else {
-            1 << limits::TOKEN_BITS
-        };
-        if self.state.grants + TOKENS_RESERVED >= tokens_end {
-            return refuse(limit("tokens", tokens_end));
-        }
+        self.check_tokens(0)?;
         if self.index.leases.contains_key(&lease_key(&request.lease.hash())) {
             return Err(invalid("lease", "is already in use (random id collision)"));
         }
@@ -307,6 +300,19 @@ impl Machine {
         };
         if request.wants.iter().any(full) {
             return refuse(limit("queue", queue_max as u64));
+        }
+        Ok(())
+    }
+
+    /// Checks that a token is left after this many more.
+    pub(super) fn check_tokens(&self, more: u64) -> RuleResult<()> {
+        let tokens_end = if self.mode == Mode::SingleRecord {
+            limits::TOKEN_END
+        } else {
+            1 << limits::TOKEN_BITS
+        };
+        if self.state.grants + more + TOKENS_RESERVED >= tokens_end {
+            return refuse(limit("tokens", tokens_end));
         }
         Ok(())
     }

@@ -199,7 +199,7 @@ impl Machine {
         grants
     }
 
-    fn expires_at(&self, life: &TicketLife) -> Time {
+    pub(super) fn expires_at(&self, life: &TicketLife) -> Time {
         match life {
             TicketLife::Own { expires_at, .. } => *expires_at,
             TicketLife::Session(id) => {

@@ -18,6 +18,7 @@ use crate::receipt::Receipt;
 use crate::row::{TakeIds, WriteRow};
 use crate::sections::Sections;
 use crate::text::{KeyName, TableName};
+use crate::transaction::Transaction;
 
 /// The tag of [`Acquire::start`] among the attributes.
 const START: u32 = 6;
@@ -63,6 +64,7 @@ pub(super) enum StoredCommand<'a> {
     AmendOrHandOver(Fields<'a, Amend>),
     ReleaseWithReceipt { release: Fields<'a, Release>, receipt: Receipt },
     ConvertIf { convert: Fields<'a, Convert>, token: Token },
+    Transaction(Fields<'a, Transaction>),
 }
 
 /// Encodes a command.
@@ -135,6 +137,7 @@ impl<'a> StoredCommand<'a> {
             Command::Amend(it) if it.can_hand_over => Self::AmendOrHandOver(it.into()),
             Command::Amend(it) => Self::Amend(it.into()),
             Command::RenewByToken(it) => Self::RenewByToken(it.into()),
+            Command::Transaction(it) => Self::Transaction(it.into()),
         }
     }
 
@@ -182,6 +185,7 @@ impl<'a> StoredCommand<'a> {
             Self::Job(it) => Command::Job(it.into_box()),
             Self::Amend(it) => Command::Amend(it.into_box()),
             Self::RenewByToken(it) => Command::RenewByToken(it.into_box()),
+            Self::Transaction(it) => Command::Transaction(it.into_box()),
             Self::AmendOrHandOver(it) => Command::Amend(it.with(|it| it.can_hand_over = true)),
             Self::ConvertIf { convert, token } => {
                 Command::Convert(convert.with(|it| it.if_token = Some(token)))

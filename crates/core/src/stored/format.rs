@@ -34,8 +34,10 @@ impl FormatVersion {
     pub const REDIS_HOLDERS: Self = FormatVersion(9);
     /// Adds [`Convert::if_token`](crate::Convert::if_token).
     pub const CONDITIONAL_DOWNGRADE: Self = FormatVersion(9);
+    /// Adds transactions. No node of the Redis port expects to execute alone.
+    pub const TRANSACTIONS: Self = FormatVersion(10);
     /// The highest version that this program knows.
-    pub const LATEST: Self = Self::PAGES;
+    pub const LATEST: Self = Self::TRANSACTIONS;
 
     /// The lowest version of the record of a lock. It stores no commands, so all versions without sections are the same for it.
     pub const FIRST_OF_RECORDS: Self = Self::END_DELAY;

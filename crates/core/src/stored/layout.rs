@@ -11,6 +11,7 @@ use crate::command::{
 };
 use crate::job::JobCommand;
 use crate::row::{TakeIds, WriteRow};
+use crate::transaction::Transaction;
 
 /// The fields of a command: borrowed for encoding, owned after decoding.
 pub(super) struct Fields<'a, T: Clone>(Cow<'a, Box<T>>);
@@ -73,5 +74,6 @@ layouts! {
     Resize { caller, name, permits };
     Shorten { name, lease, ttl, if_expires_at } without { attributes };
     TakeIds { caller, table, count, request };
+    Transaction { caller, steps };
     WriteRow { caller, name, condition, put, request };
 }

@@ -12,6 +12,7 @@
 //! | 9 | [`StartTerms`](crate::job::StartTerms), [`Attributes::place`], [`Attributes::counts_if_cancelled`], [`JobAction::Declare`], [`JobAction::Adopt`] | compact records and their pages, in a database | |
 //! | 9 | [`can_hand_over`](crate::Amend::can_hand_over), [`receipt`](crate::Release::receipt), details without [`Attributes::redis_value`] | receipts | no limit applies to the Redis port's own row and sessions |
 //! | 9 | [`Attributes::is_of_once`], [`JobAction::Forget`], [`if_token`](crate::Convert::if_token) | | |
+//! | 10 | [`Command::Transaction`] | | |
 
 use std::time::Duration;
 
@@ -35,6 +36,7 @@ impl Command {
         match self {
             Command::Amend(_) => needs("changing a value", FormatVersion::AMEND),
             Command::RenewByToken(_) => needs("this extension", FormatVersion::AMEND),
+            Command::Transaction(_) => needs("a transaction", FormatVersion::TRANSACTIONS),
             _ if has_details => needs("this kind of key", FormatVersion::AMEND),
             Command::Job(job) => Some(match job.action {
                 JobAction::Declare(..) | JobAction::Adopt | JobAction::Forget => {

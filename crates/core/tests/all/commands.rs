@@ -23,6 +23,7 @@ mod jobs;
 mod operators;
 mod requests;
 mod tables;
+mod transactions;
 mod values;
 
 use std::cell::{Cell, RefCell};
@@ -172,6 +173,10 @@ impl Known {
             }
             Command::HandOver(hand_over) => self.leases.push(hand_over.new_lease.hash()),
             Command::Amend(amend) => self.leases.push(amend.new_lease),
+            Command::Transaction(it) => {
+                let values = it.steps.iter().filter_map(|step| step.write.as_ref()?.value());
+                self.leases.extend(values.map(|value| value.lease));
+            }
             _ => {}
         }
         self.commands.push(command.clone());
@@ -210,6 +215,7 @@ impl Draw<'_> {
             Command::Shorten(_), redis * held => Command::Shorten(self.shorten().into());
             Command::Amend(_), 2 * redis * held => Command::Amend(self.amend().into());
             Command::RenewByToken(_), redis * held => Command::RenewByToken(self.renew_by_token().into());
+            Command::Transaction(_), 8 * redis * log => Command::Transaction(self.transaction().into());
             Command::Release(_), 20 * held => Command::Release(self.release().into());
             Command::Cancel(_), 20 => Command::Cancel(self.cancel().into());
             Command::Convert(_), locks * held => Command::Convert(self.convert().into());

@@ -22,6 +22,7 @@ mod schedule;
 mod session;
 mod tables;
 mod text;
+mod transaction;
 mod views;
 
 use std::collections::BTreeSet;
@@ -252,6 +253,7 @@ impl Naive {
             Command::TakeIds(take) => self.take_ids(take),
             Command::EndDelay(end) => self.end_only_delay(end),
             Command::Job(command) => self.change_job(command),
+            Command::Transaction(transaction) => self.transact(transaction),
             Command::Amend(amend) => self.amend(amend),
             Command::RenewByToken(renew) => self.renew_by_token(renew),
         }

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
-use tenure_core::{Acquire, Answer, Command, LockName, SubmitError, Unready};
+use tenure_core::{Acquire, Answer, Command, LockName, Refusal, SubmitError, Unready};
 
+use crate::answers::refused;
 use crate::coordinator::Coordinator;
 use crate::locks::outcome::Reply;
 
@@ -47,6 +48,9 @@ impl Coordinator {
             Command::MakeTable { table } => self.rows.make_table(&table).await?,
             Command::DropTable { table } => self.rows.drop_table(&table).await?,
             Command::TakeIds(take) => self.rows.take_ids(&take).await?,
+            Command::Transaction(_) => {
+                refused(Refusal::Invalid { field: "steps", why: "need the built-in storage" })
+            }
             // Queue positions are extended and given up by their [`Outcome`](crate::Outcome), and time passes by
             // itself.
             Command::Tick

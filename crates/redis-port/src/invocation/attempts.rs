@@ -2,11 +2,14 @@
 //!
 //! No other command of this node uses the keys meanwhile. So only an expiry, a native client or another node causes a conflict.
 
+mod key_by_key;
+
 use std::slice;
 use std::time::Duration;
 
 use tenure_api::Code;
 use tenure_core::{LockName, Occupancy, limits};
+use tenure_roster::OUTAGE_WAIT_MAX;
 use tenure_runtime::system_time;
 use tenure_service::{Freshness, Service};
 use tokio::time::sleep;
@@ -21,13 +24,12 @@ use crate::key_order::{Read, Turn};
 use crate::keys::Entry;
 use crate::origin::Origin;
 use crate::reply::Reply;
-use crate::term::{Access, OUTAGE_WAIT_MAX, Permit};
 use crate::transaction::{Action, Change, Transaction};
 
-/// After these conflicts, the other nodes have to wait for the invocation.
-const SHARED_CONFLICTS_MAX: usize = 3;
-/// Besides one for each key. Only a server of an earlier version can cause so many.
-const CONFLICTS_MAX: usize = 100;
+/// After so many conflicts, extensions give up their place in the order of all commands, so that no busy lock can starve them.
+const EXTENSION_CONFLICTS_MAX: usize = 3;
+/// An invocation fails after so many conflicts, if it is also older than [`OUTAGE_WAIT_MAX`].
+const CONFLICTS_MAX: usize = 1_000;
 /// Before an invocation that was not executed is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Right after an election, a node may not know yet which commands the new leader has.
@@ -39,8 +41,6 @@ pub(super) struct Attempts<'a> {
     commit: Commit<'a>,
     origin: Origin<'a>,
     turn: Turn<'a>,
-    access: Access,
-    permit: Option<Permit<'a>>,
     /// How recent the next read must be.
     wanted: Freshness,
     conflicts: usize,
@@ -62,14 +62,10 @@ impl<'a> Attempts<'a> {
         origin: Origin<'a>,
         turn: Turn<'a>,
     ) -> Self {
-        // The second key of a script may be only a channel. Its run shows that.
-        let (access, wanted) = match runner.names.len() {
-            0..=2 => (Access::Shared, Freshness::Local),
-            _ => (Access::Exclusive, Freshness::Current),
-        };
-        let commit = Commit { service: &port.service, identity: &runner.invocation.identity };
-        let (permit, conflicts, progress) = Default::default();
-        Attempts { runner, port, commit, origin, turn, access, permit, wanted, conflicts, progress }
+        let (service, identity) = (&port.service, &*runner.invocation.identity);
+        let commit = Commit { service, identity, tokens: None };
+        let (wanted, progress) = (Freshness::Local, Progress::default());
+        Attempts { runner, port, commit, origin, turn, wanted, conflicts: 0, progress }
     }
 
     pub(super) async fn run(&mut self) -> Result<Reply, Error> {
@@ -102,7 +98,6 @@ impl<'a> Attempts<'a> {
 
     /// `None`: the invocation needs another attempt.
     async fn attempt(&mut self) -> Result<Option<Reply>, Failure> {
-        self.get_permit().await?;
         if let Some((reply, change)) = self.decide_by_shortcut() {
             return Ok(self.commit_shortcut(&change).await?.then_some(reply));
         }
@@ -114,33 +109,12 @@ impl<'a> Attempts<'a> {
         .await
     }
 
-    async fn get_permit(&mut self) -> Result<(), Error> {
-        if let (None, Some(term)) = (&self.permit, self.origin.term) {
-            // Other nodes must not wait for a whole pipeline of slow scripts.
-            self.runner.pacing.pause().await;
-            self.permit = Some(term.permit(self.access, self.origin.arrival).await?);
-        }
-        Ok(())
-    }
-
-    /// True: the invocation must read again, when the other nodes have paused.
-    fn demand_exclusive_access(&mut self) -> bool {
-        let is_lacking = self.access == Access::Shared && self.origin.term.is_some();
-        if is_lacking {
-            (self.access, self.permit) = (Access::Exclusive, None);
-            self.wanted = self.wanted.max(Freshness::Current);
-            self.progress.forget_refusals();
-        }
-        is_lacking
-    }
-
     fn count_conflict(&mut self) -> Result<(), Error> {
         self.wanted = self.wanted.max(Freshness::Current);
         self.conflicts += 1;
-        if self.conflicts >= SHARED_CONFLICTS_MAX {
-            self.demand_exclusive_access();
-        }
-        if self.conflicts > CONFLICTS_MAX + self.runner.names.len() {
+        if self.conflicts > CONFLICTS_MAX
+            && system_time().since(self.origin.arrival) > OUTAGE_WAIT_MAX
+        {
             let text = "TRYAGAIN Tenure has not executed this command: its keys keep changing";
             return Err(Error::Rejected(Reason::Conflict, text.to_owned()));
         }
@@ -157,10 +131,10 @@ impl<'a> Attempts<'a> {
 
     /// False: the lock has changed.
     async fn commit_shortcut(&mut self, change: &Change) -> Result<bool, Failure> {
-        self.origin.confirm_term().await?;
+        self.origin.confirm_enrollment().await?;
         self.begin_write(slice::from_ref(change), change.lease.is_some())?;
         match self.commit.send(change).await? {
-            Committed::All => return Ok(true),
+            Committed::All | Committed::Acquired(_) => return Ok(true),
             Committed::Refused(refusal) => self.progress.record_refusal(&change.names[0], &refusal),
             Committed::Only(_) => {}
         }
@@ -175,20 +149,20 @@ impl<'a> Attempts<'a> {
 
     /// Runs the program until the copy has all its keys, and is recent enough for its result.
     pub(super) async fn decide(&mut self) -> Result<Decision, Failure> {
-        let Commit { service, identity } = self.commit;
+        let service = self.commit.service;
+        let has_transactions = service.backend().has_transactions();
         loop {
-            self.get_permit().await?;
-            let (locks, freshness) = self.read().await?;
-            let entry = |(name, lock)| self.progress.entry(name, Entry::of(lock, &identity.name));
-            let stored = self.runner.names.iter().zip(locks).map(entry).collect();
+            let (stored, freshness) = self.read_entries().await?;
             let decision = self.runner.decide(stored, service.format_version()).await;
-            let needed = decision.needed_freshness();
+            let needed = decision.needed_freshness(has_transactions);
             self.wanted = freshness.max(needed);
+            // A refusal does not show whether the client may change the key, and is older than the other keys.
+            let needs_reads = decision.result.is_err()
+                || has_transactions && decision.copy.has_used_several_keys();
             let must_run_again = self.runner.add_absent_key(&decision.copy)?
-                || decision.copy.has_used_several_keys() && self.demand_exclusive_access()
+                || !decision.is_extension() && self.progress.forget_extensions()
                 || freshness < needed
-                // A refusal does not show whether the client may change the key.
-                || decision.result.is_err() && self.progress.forget_refusals()
+                || needs_reads && self.progress.forget_refusals()
                 || self.runner.add_latch(&decision, service).await?;
             if !must_run_again {
                 return Ok(decision);
@@ -196,9 +170,24 @@ impl<'a> Attempts<'a> {
         }
     }
 
-    async fn read(&mut self) -> Result<(Vec<Occupancy>, Freshness), tenure_service::Error> {
+    async fn read_entries(&mut self) -> Result<(Vec<Option<Entry>>, Freshness), Failure> {
+        let is_unknown = |name: &&LockName| self.progress.kept_entry(name).is_none();
+        let names: Vec<_> = self.runner.names.iter().filter(is_unknown).cloned().collect();
+        let (locks, freshness) = self.read(&names).await?;
+        let mut read = locks.into_iter().map(|lock| Entry::of(lock, &self.commit.identity.name));
+        let entry = |name| match self.progress.kept_entry(name) {
+            Some(kept) => kept.clone(),
+            None => read.next()?.or_else(|| self.progress.refused_entry(name)),
+        };
+        Ok((self.runner.names.iter().map(entry).collect(), freshness))
+    }
+
+    async fn read(
+        &mut self,
+        names: &[LockName],
+    ) -> Result<(Vec<Occupancy>, Freshness), tenure_service::Error> {
         let (service, wanted) = (&self.port.service, self.wanted);
-        let name = match &self.runner.names[..] {
+        let name = match names {
             [name] if wanted > Freshness::Local => name,
             names => return read_all(service, names, wanted).await,
         };
@@ -210,7 +199,7 @@ impl<'a> Attempts<'a> {
             return Ok((vec![read.lock.clone()], read.freshness));
         }
         let began_at = system_time();
-        let (locks, freshness) = service.occupancies(&self.runner.names, wanted).await?;
+        let (locks, freshness) = service.occupancies(names, wanted).await?;
         let read = Read { name: name.clone(), began_at, lock: locks[0].clone(), freshness };
         self.turn.last_read = Some(Box::new(read));
         Ok((locks, freshness))
@@ -221,7 +210,7 @@ impl<'a> Attempts<'a> {
         &mut self,
         Decision { copy, result }: Decision,
     ) -> Result<Option<Reply>, Failure> {
-        self.origin.confirm_term().await?;
+        self.origin.confirm_enrollment().await?;
         let (reply, mut changes) = result?;
         self.runner.invocation.check_limits(&changes)?;
         let publications = self.runner.publications(&copy, &changes)?;
@@ -244,70 +233,17 @@ impl<'a> Attempts<'a> {
                 && self.runner.program.can_compare_values()
                 && copy.has_read_changed_values();
         self.begin_write(&changes, is_release_by_value)?;
-        if copy.has_used_several_keys() {
-            return Box::pin(self.commit_several(copy, changes)).await;
+        let is_starving = self.conflicts >= EXTENSION_CONFLICTS_MAX
+            && !copy.has_watched_keys()
+            && changes.iter().all(|it| it.action.is_extension());
+        if copy.has_used_several_keys()
+            && !(is_starving || self.progress.has_committed())
+            && let Some(steps) = self.commit.steps(copy, &changes)?
+        {
+            self.progress = Progress::default();
+            return Ok(self.commit.service.transact(self.commit.identity, steps).await?);
         }
-        let outcome = self.commit.send(&changes[0]).await?;
-        let is_done = matches!(outcome, Committed::All);
-        if !is_done {
-            self.progress.record(copy, &changes[0], &outcome);
-        }
-        Ok(is_done)
-    }
-
-    /// Acquires go first: a native client or a quota can refuse one, and only they can be undone.
-    async fn commit_several(
-        &mut self,
-        copy: &Transaction,
-        changes: Vec<Change>,
-    ) -> Result<bool, Failure> {
-        let (acquires, others): (Vec<_>, Vec<_>) =
-            changes.into_iter().partition(|it| it.lease.is_none());
-        let mut result = self.send_all(copy, &acquires).await;
-        if let Ok(true) = result {
-            result = self.send_all(copy, &others).await;
-        }
-        match &result {
-            // The access was exclusive only while the term lasted.
-            Ok(true) => self.origin.confirm_term().await?,
-            Err(error) if is_unknown(error) => {}
-            _ => self.undo_acquires().await.map_err(|_| Error::Unknown)?,
-        }
-        Ok(result?)
-    }
-
-    async fn send_all(
-        &mut self,
-        copy: &Transaction,
-        changes: &[Change],
-    ) -> Result<bool, tenure_service::Error> {
-        let (mut is_done, mut errors) = (true, Vec::new());
-        for (change, outcome) in changes.iter().zip(self.commit.send_all(changes).await) {
-            is_done &= matches!(outcome, Ok(Committed::All));
-            match outcome {
-                Ok(outcome) => self.progress.record(copy, change, &outcome),
-                Err(error) => errors.push(error),
-            }
-        }
-        errors.into_iter().max_by_key(is_unknown).map_or(Ok(is_done), Err)
-    }
-
-    /// While the term lasts, no Redis client can have seen them, or acquired one of these locks.
-    async fn undo_acquires(&mut self) -> Result<(), Failure> {
-        let Some(names) = self.progress.only_acquired().filter(|it| !it.is_empty()) else {
-            return Ok(());
-        };
-        let Commit { service, identity } = self.commit;
-        let (locks, _) = read_all(service, &names, Freshness::Current).await?;
-        self.origin.confirm_term().await?;
-        let release = |(name, lock)| {
-            let lease = Entry::of(lock, &identity.name)?.grant?.lease;
-            service.has_made_lease(&lease).then(|| Change::release(name, lease))
-        };
-        let releases: Vec<_> = names.into_iter().zip(locks).filter_map(release).collect();
-        self.commit.send_all(&releases).await.into_iter().try_for_each(|it| it.map(drop))?;
-        self.progress.forget_committed();
-        Ok(())
+        Box::pin(self.commit_key_by_key(copy, changes, is_starving)).await
     }
 }
 
@@ -317,16 +253,17 @@ async fn read_all(
     wanted: Freshness,
 ) -> Result<(Vec<Occupancy>, Freshness), tenure_service::Error> {
     let (mut all, mut least) = (Vec::new(), Freshness::CurrentTimes);
-    for part in names.chunks(limits::LOCKS_IN_REQUEST_MAX) {
+    let at_once = if service.backend().has_transactions() {
+        usize::MAX
+    } else {
+        limits::LOCKS_IN_REQUEST_MAX
+    };
+    for part in names.chunks(at_once) {
         let (locks, freshness) = service.occupancies(part, wanted).await?;
         all.extend(locks);
         least = least.min(freshness);
     }
     Ok((all, least))
-}
-
-fn is_unknown(error: &tenure_service::Error) -> bool {
-    matches!(error.code, Code::Unknown | Code::Bug)
 }
 
 impl From<Error> for Failure {

@@ -117,19 +117,26 @@ impl Decision {
         self.result.as_ref().map_or(&[], |(_, changes)| changes)
     }
 
-    /// How recent the copy must have been. What the node knows is enough for one command that checks all of it.
-    pub(super) fn needed_freshness(&self) -> Freshness {
+    pub(super) fn is_extension(&self) -> bool {
+        self.changes().iter().all(|change| change.action.is_extension())
+    }
+
+    /// How recent the copy must have been. What the node knows is enough if the commit checks all of it, and a commit that
+    /// fails leaves nothing behind.
+    pub(super) fn needed_freshness(&self, has_transactions: bool) -> Freshness {
+        let is_atomic = has_transactions || !self.copy.has_used_several_keys();
+        let is_checked = |change: &Change| match change.action {
+            Action::Acquire { .. } => true,
+            Action::Release { .. } | Action::Amend { ttl: NewTtl::Keep, .. } => is_atomic,
+            _ => false,
+        };
         match self.changes() {
             _ if self.copy.has_read_ttl() => Freshness::CurrentTimes,
-            _ if self.copy.has_watched_keys() || self.copy.has_used_several_keys() => {
-                Freshness::Current
+            changes @ [_, ..]
+                if !self.copy.has_watched_keys() && changes.iter().all(is_checked) =>
+            {
+                Freshness::Local
             }
-            [change] => match change.action {
-                Action::Acquire { .. }
-                | Action::Release { .. }
-                | Action::Amend { ttl: NewTtl::Keep, .. } => Freshness::Local,
-                _ => Freshness::Current,
-            },
             _ => Freshness::Current,
         }
     }

@@ -17,7 +17,9 @@ pub(crate) struct Pacing(Mutex<Option<Instant>>);
 impl Pacing {
     /// Does the work when no pause is in effect, and begins one if it was slow.
     pub(super) async fn run<T>(&self, work: impl FnOnce() -> T) -> T {
-        self.pause().await;
+        while let Some(end) = self.end_of_pause() {
+            sleep_until(end).await;
+        }
         let began = Instant::now();
         let result = work();
         let ended = Instant::now();
@@ -25,12 +27,6 @@ impl Pacing {
             *self.0.lock() = Some(ended + PAUSE);
         }
         result
-    }
-
-    pub(super) async fn pause(&self) {
-        while let Some(end) = self.end_of_pause() {
-            sleep_until(end).await;
-        }
     }
 
     fn end_of_pause(&self) -> Option<Instant> {

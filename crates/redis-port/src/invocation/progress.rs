@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure_core::{LockName, Refusal};
+use tenure_core::{LockName, Refusal, Time};
 
 use super::commit::Committed;
 use crate::error::Error;
@@ -14,6 +14,10 @@ pub(super) struct Progress {
     /// The locks that an attempt has changed although it has failed for others, as they were before. Later runs see them
     /// like that, and must make the same change.
     committed: BTreeMap<LockName, (Option<Entry>, Action)>,
+    /// The deadlines of those that it has acquired.
+    acquired: Vec<(LockName, Time)>,
+    /// The locks that a run with only extensions has left alone. If they were read again, busy ones could keep it from ending.
+    skipped: BTreeMap<LockName, Option<Entry>>,
     /// The locks that were refused, with their holders. Reads could find a busy lock available again and again.
     refused: BTreeMap<LockName, Entry>,
 }
@@ -23,17 +27,40 @@ impl Progress {
         !self.committed.is_empty()
     }
 
-    /// What the next run sees of a lock.
-    pub(super) fn entry(&self, name: &LockName, read: Option<Entry>) -> Option<Entry> {
-        match self.committed.get(name) {
-            Some((before, _)) => before.clone(),
-            None => read.or_else(|| self.refused.get(name).cloned()),
+    /// What the next run sees of a lock that is not read again.
+    pub(super) fn kept_entry(&self, name: &LockName) -> Option<&Option<Entry>> {
+        self.committed.get(name).map(|(before, _)| before).or(self.skipped.get(name))
+    }
+
+    /// What it sees of a lock that seems to be available.
+    pub(super) fn refused_entry(&self, name: &LockName) -> Option<Entry> {
+        self.refused.get(name).cloned()
+    }
+
+    pub(super) fn skip_unchanged(&mut self, copy: &Transaction) {
+        for name in copy.unchanged_keys().0 {
+            self.skipped.insert(name.clone(), copy.stored_entry(&name).cloned());
         }
     }
 
+    /// For a run that does more than extend, and so needs all keys as they are. Whether an earlier one has only extended.
+    pub(super) fn forget_extensions(&mut self) -> bool {
+        let has_only_extended = self.committed.values().all(|(_, action)| action.is_extension())
+            && !(self.committed.is_empty() && self.skipped.is_empty());
+        if has_only_extended {
+            *self = Progress::default();
+        }
+        has_only_extended
+    }
+
     pub(super) fn record(&mut self, copy: &Transaction, change: &Change, outcome: &Committed) {
+        change.names.iter().for_each(|name| drop(self.skipped.remove(name)));
         let names = match outcome {
             Committed::All => &change.names,
+            Committed::Acquired(deadline) => {
+                self.acquired.push((change.names[0].clone(), *deadline));
+                &change.names
+            }
             Committed::Only(names) => names,
             Committed::Refused(refusal) => return self.record_refusal(&change.names[0], refusal),
         };
@@ -54,25 +81,26 @@ impl Progress {
     }
 
     /// The changed locks, if all of them were acquired, so that a release undoes the invocation.
-    pub(super) fn only_acquired(&self) -> Option<Vec<LockName>> {
-        self.committed
-            .iter()
-            .map(|(name, (before, _))| before.is_none().then(|| name.clone()))
-            .collect()
+    pub(super) fn only_acquired(&self) -> &[(LockName, Time)] {
+        if self.acquired.len() == self.committed.len() { &self.acquired } else { &[] }
     }
 
-    pub(super) fn forget_committed(&mut self) {
-        self.committed.clear();
-    }
-
-    /// Leaves the changes that are still to be made. An error unless they include all that were made.
+    /// Leaves the changes that are still to be made. An error unless they include all that were made, apart from
+    /// extensions, which cannot make a second holder.
     pub(super) fn remove_committed(&self, changes: &mut Vec<Change>) -> Result<(), Error> {
-        let mut repeated = 0;
-        changes.retain_mut(|Change { names, action, .. }| {
-            let is_made = |name: &mut _| self.committed.get(name).is_some_and(|it| it.1 == *action);
-            repeated += names.extract_if(.., is_made).count();
-            !names.is_empty()
-        });
-        if repeated == self.committed.len() { Ok(()) } else { Err(Error::Unknown) }
+        let mut missing = self.committed.values().filter(|it| !it.1.is_extension()).count();
+        for Change { names, action, .. } in changes.iter_mut() {
+            for name in std::mem::take(names) {
+                match self.committed.get(&name) {
+                    None => names.push(name),
+                    Some((_, made)) if made == action => {
+                        missing -= usize::from(!made.is_extension())
+                    }
+                    Some(_) => return Err(Error::Unknown),
+                }
+            }
+        }
+        changes.retain(|change| !change.names.is_empty());
+        if missing == 0 { Ok(()) } else { Err(Error::Unknown) }
     }
 }

@@ -2,8 +2,10 @@
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use tenure_core::{KeyName, Role};
+use tenure_core::{FormatVersion, KeyName, Role};
 use tenure_log::{Log, Options};
+use tenure_roster::Enrollments;
+use tenure_runtime::SystemRuntime;
 use tenure_service::{Backend, Service};
 
 use super::attempts::Failure;
@@ -12,7 +14,12 @@ use crate::Socket;
 use crate::commands::Commands;
 use crate::origin::Departure;
 use crate::session::Step;
-use crate::term::Terms;
+
+/// As over a database.
+const KEY_BY_KEY: FormatVersion = FormatVersion::REDIS_HOLDERS;
+const BOTH_WAYS: [FormatVersion; 2] = [KEY_BY_KEY, FormatVersion::TRANSACTIONS];
+const FIRST_ALONE: &str =
+    "EVAL|return redis.call('exists', KEYS[2]) == 0 and redis.call('setnx', KEYS[1], 'v')|2";
 
 static STAYING: Departure = Departure::new(&FakeSocket { has_ended: false });
 static LEFT: Departure = Departure::new(&FakeSocket { has_ended: true });
@@ -38,22 +45,19 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// The second node has no term, and ignores the queue like a native client or an expiry.
     async fn after(commands: &[&str]) -> Self {
-        let mut fixture = Fixture::with_terms([true, false]).await;
-        for command in commands {
-            fixture.run(command).await;
-        }
-        fixture
+        Fixture::new(FormatVersion::LATEST, commands).await
     }
 
-    async fn with_terms(have_terms: [bool; 2]) -> Self {
-        let log = Arc::new(Log::open(Options::memory()).await.unwrap());
+    async fn new(format: FormatVersion, commands: &[&str]) -> Self {
+        let options = Options { format_version: Some(format), ..Options::memory() };
+        let log = Arc::new(Log::open(options).await.unwrap());
         let messages = log.open_messages();
-        let ports = have_terms.map(|has_terms| {
-            let service = Service::in_process(log.clone());
-            let terms = has_terms.then(|| Terms::new(service.clone(), None));
-            let port = Arc::new(Port { terms, ..Port::new(service, None) });
+        let ports = [(); 2].map(|()| {
+            let (service, runtime) =
+                (Service::in_process(log.clone()), Arc::new(SystemRuntime::current()));
+            let enrollments = Some(Enrollments::new(service.clone(), runtime, None));
+            let port = Arc::new(Port { enrollments, ..Port::new(service, None) });
             let (running, messages) = (port.clone(), messages.clone());
             tokio::spawn(
                 async move { running.run(&messages, Box::pin(std::future::pending())).await },
@@ -64,7 +68,11 @@ impl Fixture {
         for port in &ports {
             run(port, &mut Commands::default(), "GET a").await;
         }
-        Fixture { ports, commands: Commands::default(), departure: &STAYING }
+        let mut fixture = Fixture { ports, commands: Commands::default(), departure: &STAYING };
+        for command in commands {
+            fixture.run(command).await;
+        }
+        fixture
     }
 
     async fn run(&mut self, command: &str) -> Reply {
@@ -107,8 +115,8 @@ fn arrive<'a>(
     invocation: &Invocation,
     departure: &'a Departure,
 ) -> (Origin<'a>, Turn<'a>) {
-    let term = port.terms.as_ref().map(Terms::current);
-    let origin = Origin::new(departure, term, &port.service, invocation.changeable_names());
+    let enrollment = port.enrollments.as_ref().map(Enrollments::current);
+    let origin = Origin::new(departure, enrollment, &port.service, invocation.changeable_names());
     (origin, port.key_order.enter(invocation.ordered_names()))
 }
 
@@ -143,20 +151,26 @@ async fn run(port: &Port, commands: &mut Commands, command: &str) -> Reply {
 async fn contention_at_two_nodes_loses_no_command() {
     let enter =
         "EVAL|redis.call('exists', KEYS[1]) return redis.call('hincrby', KEYS[1], 'ann', 1)|1|a";
-    let mut fixture = Fixture::with_terms([true; 2]).await;
+    let mut fixture = Fixture::after(&[]).await;
     fixture.run_together(vec![enter.to_owned(); 400]).await;
     assert_eq!(fixture.run("HGET a ann").await, Reply::text("400"));
 }
 
 #[tokio::test]
-async fn script_can_depend_on_a_key_that_it_only_reads() {
-    let script =
-        "EVAL|return redis.call('exists', KEYS[2]) == 0 and redis.call('setnx', KEYS[1], 'v')|2";
-    let fixture = Fixture::with_terms([true; 2]).await;
-    let pairs =
-        (0..50).flat_map(|n| [format!("{script}|a{n}|b{n}"), format!("{script}|b{n}|a{n}")]);
-    for pair in fixture.run_together(pairs.collect()).await.chunks(2) {
-        assert!(pair.contains(&Reply::Nil) && pair.contains(&Reply::Integer(1)), "{pair:?}");
+async fn exactly_one_of_two_rivals_wins() {
+    let rivals = [
+        [format!("{FIRST_ALONE}|a#|b#"), format!("{FIRST_ALONE}|b#|a#")],
+        ["MSETNX c# v d# v", "MSETNX d# w c# w"].map(String::from),
+        ["MSETNX e# v g# v h# v", "MSETNX f# w g# w h# w"].map(String::from),
+    ];
+    for format in BOTH_WAYS {
+        let fixture = Fixture::new(format, &[]).await;
+        let pairs = (0..50).flat_map(|n| {
+            rivals.as_flattened().iter().map(move |it| it.replace('#', &n.to_string()))
+        });
+        for pair in fixture.run_together(pairs.collect()).await.chunks(2) {
+            assert_eq!(pair.iter().filter(|it| **it == Reply::Integer(1)).count(), 1, "{format}");
+        }
     }
 }
 
@@ -202,33 +216,67 @@ async fn exec_fails_if_a_watched_key_changes_before_the_commit() {
 }
 
 #[tokio::test]
-async fn acquires_are_undone_if_one_of_them_is_refused() {
-    let mut fixture = Fixture::after(&[]).await;
-    assert_eq!(fixture.race("MSETNX a 1 b 2 c 3", &["SETNX b w"]).await, Ok(Reply::Integer(0)));
-    assert_eq!(fixture.run("KEYS *").await, Reply::Array(vec![Reply::text("b")]));
+async fn acquire_leaves_nothing_behind_if_a_key_is_taken_meanwhile() {
+    let alone = format!("{FIRST_ALONE}|a|b");
+    for format in BOTH_WAYS {
+        for (command, reply) in [("MSETNX a 1 b 2 c 3", Reply::Integer(0)), (&alone, Reply::Nil)] {
+            let mut fixture = Fixture::new(format, &[]).await;
+            assert_eq!(fixture.race(command, &["SETNX b w"]).await, Ok(reply));
+            assert_eq!(fixture.run("KEYS *").await, Reply::Array(vec![Reply::text("b")]));
+            let first = fixture.ports[0].service.backend().lock(&LockName::new("a").unwrap()).await;
+            assert_eq!(first.unwrap().history.len(), usize::from(format == KEY_BY_KEY));
+        }
+    }
 }
 
 #[tokio::test]
-async fn batch_of_renewals_reports_each_key_that_has_ended_meanwhile() {
-    let keys: Vec<_> = (0..12).map(|number| format!("k{number}")).collect();
-    let mut fixture = Fixture::after(&[&format!("MSETNX {} v", keys.join(" v "))]).await;
-    let script = "local n = 0 for _, key in ipairs(KEYS) do n = n + redis.call('expire', key, 900) end return n";
-    let batch = format!("EVAL|{script}|12|{}", keys.join("|"));
-    assert_eq!(fixture.race(&batch, &["DEL k1 k7"]).await, Ok(Reply::Integer(10)));
-    assert!(matches!(fixture.run("TTL k9").await, Reply::Integer(1..=900)));
+async fn acquire_is_not_undone_if_its_client_has_extended_it_at_another_node() {
+    let Fixture { ports: [port, other], mut commands, .. } = Fixture::new(KEY_BY_KEY, &[]).await;
+    let script = "EVAL|return redis.call('exists', 'b') == 0 and redis.call('set', 'a', 'v', 'nx', 'ex', 900)|2|a|b";
+    let mut acquiring = std::pin::pin!(run(&port, &mut commands, script));
+    let at_other = async |command| run(&other, &mut Commands::default(), command).await;
+    // It stands still between its polls, and needs more than one from its write to the end.
+    while at_other("EXPIRE a 5000").await == Reply::Integer(0) {
+        assert!(futures::poll!(&mut acquiring).is_pending());
+        at_other("SETNX b w").await;
+    }
+    assert_eq!((acquiring.await, at_other("GET a").await), (Reply::Nil, Reply::text("v")));
+}
+
+#[tokio::test]
+async fn busy_locks_do_not_starve_a_batch_of_renewals() {
+    let script = "local n = 0 for _, key in ipairs(KEYS) do n = n + redis.call('expire', key, 9000) end return n";
+    let held =
+        ["HSETNX busy ann 1", "EXPIRE busy 900", "SET calm v NX EX 900", "SET gone v NX EX 900"];
+    let rival =
+        "EVAL|redis.call('del', 'gone') return redis.call('hincrby', 'busy', 'ann', 1)|2|busy|gone";
+    for format in BOTH_WAYS {
+        let mut fixture = Fixture::new(format, &held).await;
+        let reply = fixture.race(&format!("EVAL|{script}|3|busy|calm|gone"), &[rival; 50]).await;
+        assert_eq!(reply, Ok(Reply::Integer(2)));
+        assert_eq!(fixture.run("HGET busy ann").await, Reply::text("5"), "four attempts");
+        for command in ["TTL busy", "TTL calm"] {
+            assert!(matches!(fixture.run(command).await, Reply::Integer(901..)));
+        }
+    }
 }
 
 #[tokio::test]
 async fn grant_that_is_lost_meanwhile_does_not_fail_the_others() {
-    let mut fixture = Fixture::after(&["SETNX a v", "SETNX b v", "SETNX c v"]).await;
+    let mut fixture = Fixture::new(KEY_BY_KEY, &["MSETNX a v b v c v"]).await;
     assert_eq!(fixture.race("DEL a b c", &["DEL b", "SETNX a w"]).await, Ok(Reply::Integer(2)));
     assert_eq!(fixture.run("KEYS *").await, Reply::Array(vec![Reply::text("a")]));
 }
 
 #[tokio::test]
-async fn script_that_is_executed_in_part_gets_no_reply() {
+async fn script_is_executed_in_part_only_without_transactions_and_then_gets_no_reply() {
     let both =
         "EVAL|return redis.call('exists', 'a', 'b') == 2 and redis.call('del', 'a', 'b')|2|a|b";
-    let mut fixture = Fixture::after(&["SETNX a v", "SETNX b v"]).await;
-    assert_eq!(fixture.race(both, &["DEL b"]).await, Err(Error::Unknown));
+    for (format, (reply, left)) in
+        BOTH_WAYS.into_iter().zip([(Err(Error::Unknown), 0), (Ok(Reply::Nil), 1)])
+    {
+        let mut fixture = Fixture::new(format, &["MSETNX a v b v"]).await;
+        assert_eq!(fixture.race(both, &["DEL b"]).await, reply);
+        assert_eq!(fixture.run("EXISTS a").await, Reply::Integer(left));
+    }
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 
 use super::SentinelState;
 use crate::peers::{self, PeerEvent, PeerId, PeerReceiver, PeerSender};
-use crate::term::{Address, Terms};
+use tenure_roster::{Address, Enrollments};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 const SILENCE_MAX: Duration = Duration::from_secs(3);
@@ -19,25 +19,32 @@ const SILENCE_MAX: Duration = Duration::from_secs(3);
 const MARK: &str = "roster";
 
 impl SentinelState {
-    pub(super) async fn join_earlier(&self, service: &Service, terms: &Terms, messages: &Messages) {
+    pub(super) async fn join_earlier(
+        &self,
+        service: &Service,
+        enrollments: &Enrollments,
+        messages: &Messages,
+    ) {
         let (sender, receiver) = peers::open(messages, "sentinels", PeerId::random());
         let sending = async {
             while service.format_version() < FormatVersion::SCHEDULERS {
-                self.send_heartbeat(terms, &sender).await;
+                self.send_heartbeat(enrollments, &sender).await;
                 sleep(INTERVAL).await;
                 let is_silent = |_: &Address, at: &mut Instant| at.elapsed() > SILENCE_MAX;
                 let silent: Vec<_> = self.earlier.lock().extract_if(.., is_silent).collect();
-                silent.into_iter().for_each(|(address, _)| self.announce(terms, Some(address)));
+                silent
+                    .into_iter()
+                    .for_each(|(address, _)| self.announce(enrollments, Some(address)));
             }
         };
         tokio::select! {
             () = sending => self.earlier.lock().clear(),
-            () = self.receive_heartbeats(terms, receiver) => {}
+            () = self.receive_heartbeats(enrollments, receiver) => {}
         }
     }
 
-    async fn send_heartbeat(&self, terms: &Terms, sender: &PeerSender) {
-        let position = self.listed(terms).iter().position(|node| node.id == terms.id);
+    async fn send_heartbeat(&self, enrollments: &Enrollments, sender: &PeerSender) {
+        let position = self.listed(enrollments).iter().position(|node| node.id == enrollments.id);
         let (host, port) = self.settings.advertise.clone().unwrap_or_default();
         let (is_ready, since) = (position.is_some().to_string(), position.unwrap_or(0).to_string());
         let name = self.settings.name.clone();
@@ -45,14 +52,14 @@ impl SentinelState {
         sender.send(&fields.map(Bytes::from)).await;
     }
 
-    async fn receive_heartbeats(&self, terms: &Terms, mut receiver: PeerReceiver) {
+    async fn receive_heartbeats(&self, enrollments: &Enrollments, mut receiver: PeerReceiver) {
         loop {
             let PeerEvent::Fields(fields) = receiver.next().await else { continue };
             let Some((address, is_ready)) = parse(&fields, &self.settings.name) else { continue };
             if is_ready {
                 self.earlier.lock().insert(address, Instant::now());
             } else if self.earlier.lock().remove(&address).is_some() {
-                self.announce(terms, Some(address));
+                self.announce(enrollments, Some(address));
             }
         }
     }

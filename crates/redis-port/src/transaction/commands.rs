@@ -61,7 +61,7 @@ impl Transaction {
             Verb::StrLen => Ok(Reply::count(self.text(key)?.unwrap_or_default().len())),
             Verb::Exists => count(arguments, |key| self.exists(key)),
             Verb::Type => {
-                Ok(Reply::Status(self.read(key)?.value().map_or("none", Value::type_name).into()))
+                Ok(Reply::Status(self.value(key)?.map_or("none", Value::type_name).into()))
             }
             Verb::Ttl(scale) => self.remaining(key, scale).map(Reply::Integer),
             Verb::Token => self.token(key, rest[0]),
@@ -95,6 +95,7 @@ impl Transaction {
 
     fn token(&mut self, key: &[u8], holder: &[u8]) -> Result<Reply, Error> {
         let key = self.read(key)?;
+        key.was_value_read = true;
         let is_holder = |value: &Value| value.encode().is_ok_and(|it| *it.value == *holder);
         if !key.value().is_some_and(is_holder) {
             return Ok(Reply::Nil);
@@ -104,7 +105,10 @@ impl Transaction {
                 "a lock has no token yet; send TENURE.TOKEN after the script",
             ));
         };
-        Ok(stored.token.map_or(Reply::Nil, |token| Reply::Integer(token.get().cast_signed())))
+        Ok(match stored.value {
+            Value::Native(_) => Reply::Nil,
+            _ => Reply::Integer(stored.token.get().cast_signed()),
+        })
     }
 }
 

@@ -13,7 +13,7 @@ pub(crate) fn transaction() -> Transaction {
     let entry = |lease: Option<u8>| Entry {
         value: Value::Text(checked(b"v").unwrap()),
         expires_in: Some(LEFT),
-        token: Some(Token::new(5)),
+        token: Token::new(5),
         is_own: lease.is_some(),
         grant: lease.map(|it| Grant { lease: [it; 32], expires_at: DEADLINE, expires_in: LEFT }),
     };
@@ -48,6 +48,8 @@ fn writes_become_one_change_for_each_grant() {
         action,
     };
     let cases = [
+        ("SET mine v EX 10", Action::Renew { ttl: LEFT }),
+        ("SETEX mine 10 v", Action::Renew { ttl: LEFT }),
         ("SET mine v XX EX 10", Action::Renew { ttl: LEFT }),
         ("EXPIREAT mine 1010", Action::Renew { ttl: LEFT }),
         ("GET mine; DEL mine; SETEX mine 3 v", Action::Shorten { ttl, if_expires_at }),

@@ -45,6 +45,10 @@ impl Backend for Database {
         self.submit_later(command);
     }
 
+    fn has_transactions(&self) -> bool {
+        false
+    }
+
     fn releases_undelivered_grants(&self) -> bool {
         true
     }

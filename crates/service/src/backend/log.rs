@@ -40,6 +40,10 @@ impl Backend for Log {
         self.submit_later(command);
     }
 
+    fn has_transactions(&self) -> bool {
+        self.format_version() >= FormatVersion::TRANSACTIONS
+    }
+
     fn releases_undelivered_grants(&self) -> bool {
         false
     }

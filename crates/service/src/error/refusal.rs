@@ -63,6 +63,7 @@ impl Error {
             }
             Refusal::RequestIdReused
             | Refusal::DeadlineChanged
+            | Refusal::LockChanged
             | Refusal::RowAbsent
             | Refusal::Superseded
             | Refusal::OutOfScope
@@ -100,7 +101,9 @@ pub(crate) fn code_of(refusal: &Refusal) -> Code {
         Refusal::NotFound { .. } => Code::NotFound,
         Refusal::RowExists { .. } => Code::Exists,
         Refusal::RowAbsent => Code::Absent,
-        Refusal::RowConflict { .. } | Refusal::DeadlineChanged => Code::Conflict,
+        Refusal::RowConflict { .. } | Refusal::DeadlineChanged | Refusal::LockChanged => {
+            Code::Conflict
+        }
         Refusal::OutOfScope => Code::Forbidden,
         Refusal::Limit(_) => Code::Limit,
         Refusal::DuplicateName(_) | Refusal::Invalid { .. } => Code::BadRequest,

@@ -8,9 +8,9 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_api::{Code, Seconds};
 use tenure_core::{
-    Acquire, Amend, Answer, Attributes, Claim, Command, LeaseRecord, Life, LockName, NewTtl, Note,
-    Occupancy, Receipt, Refusal, Release, Renew, RequestName, ScanPart, Shorten, SubmitError,
-    Target, Time, Unready, Want, limits, marks,
+    Amend, Answer, Claim, Command, KeyWrite, LockName, NewTtl, NewValue, Occupancy, Receipt,
+    Refusal, Release, RenewByToken, RequestName, ScanPart, Step, SubmitError, Target, Time, Token,
+    Transaction, Unready, limits, marks,
 };
 
 use super::fields::ttl;
@@ -35,19 +35,8 @@ pub struct NamedGrant {
 pub struct NamedValue {
     /// Names the holder, and is shown as its note.
     pub value: Arc<[u8]>,
-    /// See [`Attributes::redis_details`]. They need the format version [`AMEND`](tenure_core::FormatVersion::AMEND).
+    /// See [`redis_details`](tenure_core::Attributes::redis_details). They need the format version [`AMEND`](tenure_core::FormatVersion::AMEND).
     pub details: Option<Arc<[u8]>>,
-}
-
-impl NamedValue {
-    fn into_parts(self) -> Result<(Note, Attributes), Error> {
-        let NamedValue { value, details } = self;
-        let fits = details.as_ref().is_none_or(|it| it.len() <= limits::REDIS_DETAILS_BYTES_MAX);
-        let note = marks::redis_note(&value).filter(|_| fits);
-        let note =
-            note.ok_or_else(|| Error::with_detail(Code::BadRequest, "the value is too long"))?;
-        Ok((note, Attributes { redis_details: details, ..Attributes::default() }))
-    }
 }
 
 impl Service {
@@ -93,43 +82,26 @@ impl Service {
         })
     }
 
-    /// Acquires locks exclusively, all or none, without waiting. The inner error says what is in the way.
+    /// Acquires a lock exclusively, without waiting, and returns its deadline. The inner error says what is in the way.
     ///
     /// The grant is never released for a client that gets no response. Every reader of the lock can take it for its own, as
     /// that client does when it repeats its request.
     pub fn acquire_by_name<'a>(
         &'a self,
         identity: &'a Identity,
-        names: Vec<LockName>,
+        name: LockName,
         value: NamedValue,
         own_ttl: Duration,
-    ) -> BoxFuture<'a, Result<Result<(), Box<Refusal>>, Error>> {
+    ) -> BoxFuture<'a, Result<Result<Time, Box<Refusal>>, Error>> {
         Box::pin(async move {
             self.refuse_while_draining()?;
             ttl(Some(Seconds(own_ttl)), identity)?;
-            let (note, mut attributes) = value.into_parts()?;
-            attributes.has_no_ttl = own_ttl == marks::NO_TTL;
-            let wants = names.into_iter().map(|name| Want { name, claim: Claim::Exclusive });
-            let acquire = Acquire {
-                caller: identity.caller(),
-                wants: wants.collect(),
-                life: Life::Own(own_ttl),
-                wait: Duration::ZERO,
-                owner: None,
-                reentrant: false,
-                lock_delay: Duration::ZERO,
-                at_least: Duration::ZERO,
-                note: Some(note),
-                request: self.request_that_is_not_released(),
-                lease: LeaseRecord::Hashed(self.new_redis_lease()),
-                under: None,
-                attributes,
-                start: None,
-            };
-            match self.execute(Command::Acquire(Box::new(acquire))).await?.answer {
+            let mut acquire = self.new_value(value)?.into_acquire(identity.caller(), name, own_ttl);
+            acquire.request = self.request_that_is_not_released();
+            match self.execute(Command::Acquire(acquire)).await?.answer {
                 Answer::Granted(granted) => {
                     self.host.count(CountedEvent::Granted(&granted));
-                    Ok(Ok(()))
+                    Ok(Ok(granted.expires_at))
                 }
                 Answer::Refused(refusal) => {
                     self.host.count(CountedEvent::NotGranted(&Claim::Exclusive, &refusal));
@@ -141,6 +113,49 @@ impl Service {
                 other => Err(unexpected(&other)),
             }
         })
+    }
+
+    /// Makes all writes or none, if the backend [has transactions](crate::Backend::has_transactions). False: a lock is not as
+    /// expected.
+    pub fn transact<'a>(
+        &'a self,
+        identity: &'a Identity,
+        steps: Vec<Step>,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let longest = steps.iter().filter_map(|step| step.write.as_ref()?.ttl()).max();
+            ttl(longest.map(Seconds), identity)?;
+            let transaction = Box::new(Transaction { caller: identity.caller(), steps });
+            if transaction.has_acquire() {
+                self.refuse_while_draining()?;
+            }
+            let answers = match self.execute(Command::Transaction(transaction)).await?.answer {
+                Answer::Committed(answers) => answers,
+                Answer::Refused(refusal) if matches!(*refusal, Refusal::Limit(_)) => {
+                    self.host.count(CountedEvent::NotGranted(&Claim::Exclusive, &refusal));
+                    return Err(Error::refusal(*refusal, identity));
+                }
+                other => return has_changed(other, identity).map(|()| false),
+            };
+            for answer in &answers {
+                match answer {
+                    Answer::Granted(granted) => self.host.count(CountedEvent::Granted(granted)),
+                    Answer::Renewed(_) => self.host.count(CountedEvent::Renewed { is_lost: false }),
+                    Answer::Released(_) => {}
+                    other => return Err(unexpected(other)),
+                }
+            }
+            Ok(true)
+        })
+    }
+
+    /// The value with a new lease. An error if it is too long.
+    pub fn new_value(&self, NamedValue { value, details }: NamedValue) -> Result<NewValue, Error> {
+        let fits = details.as_ref().is_none_or(|it| it.len() <= limits::REDIS_DETAILS_BYTES_MAX);
+        let note = marks::redis_note(&value).filter(|_| fits);
+        let note =
+            note.ok_or_else(|| Error::with_detail(Code::BadRequest, "the value is too long"))?;
+        Ok(NewValue { lease: self.new_redis_lease(), note, details })
     }
 
     /// Whether this service or a clone of it has made the lease, in an acquire or an amendment. Two services take each
@@ -175,12 +190,27 @@ impl Service {
         new_ttl: Duration,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            let ttl = ttl(Some(Seconds(new_ttl)), identity)?;
-            let (name, target) = (names.first().cloned(), Target::Lease(lease));
-            let (caller, attributes) = (identity.caller(), marks::of_redis_ttl(new_ttl));
-            let renew = Renew { caller, name, target, ttl, note: None, attributes };
-            let answer = self.execute(Command::Renew(Box::new(renew))).await?.answer;
-            self.has_new_ttl(identity, &names, answer)
+            ttl(Some(Seconds(new_ttl)), identity)?;
+            let renew =
+                KeyWrite::Renew(new_ttl).into_command(identity.caller(), names[0].clone(), lease);
+            self.has_new_ttl(identity, &names, self.execute(renew).await?.answer)
+        })
+    }
+
+    /// Like [`Self::renew_by_name`], whatever the details of the key are by now.
+    pub fn renew_by_token<'a>(
+        &'a self,
+        identity: &'a Identity,
+        name: LockName,
+        token: Token,
+        new_ttl: Duration,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            ttl(Some(Seconds(new_ttl)), identity)?;
+            let attributes = marks::of_redis_ttl(new_ttl);
+            let renew = RenewByToken { name, token, ttl: new_ttl, attributes };
+            let answer = self.execute(Command::RenewByToken(Box::new(renew))).await?.answer;
+            self.has_new_ttl(identity, &[], answer)
         })
     }
 
@@ -203,19 +233,9 @@ impl Service {
             };
             #[cfg(feature = "injected-bugs")]
             let lease = self.backend.lease_with_bug(name, lease);
-            let (note, attributes) = value.into_parts()?;
-            let new_lease = self.new_redis_lease();
-            let amend = Amend {
-                name: name.clone(),
-                lease,
-                new_lease,
-                note,
-                ttl: new_ttl,
-                can_hand_over: true,
-                attributes,
-            };
-            let answer = self.execute(Command::Amend(Box::new(amend))).await?.answer;
-            self.has_new_ttl(identity, &names, answer)
+            let write = KeyWrite::Amend(self.new_value(value)?, new_ttl);
+            let amend = write.into_command(identity.caller(), name.clone(), lease);
+            self.has_new_ttl(identity, &names, self.execute(amend).await?.answer)
         })
     }
 
@@ -234,10 +254,9 @@ impl Service {
                 let detail = "locks that were acquired together can only be shortened together";
                 return Err(Error::with_detail(Code::BadRequest, detail));
             }
-            let (name, attributes) = (names[0].clone(), marks::of_redis_ttl(new_ttl));
-            let shorten = Shorten { name, lease, ttl: new_ttl, if_expires_at, attributes };
-            let answer = self.execute(Command::Shorten(Box::new(shorten))).await?.answer;
-            self.has_new_ttl(identity, &names, answer)
+            let write = KeyWrite::Shorten(new_ttl, if_expires_at);
+            let shorten = write.into_command(identity.caller(), names[0].clone(), lease);
+            self.has_new_ttl(identity, &names, self.execute(shorten).await?.answer)
         })
     }
 
@@ -313,7 +332,7 @@ impl Service {
 fn has_changed(answer: Answer, identity: &Identity) -> Result<(), Error> {
     match answer {
         Answer::Refused(refusal) => match *refusal {
-            Refusal::Lost(_) | Refusal::DeadlineChanged => Ok(()),
+            Refusal::Lost(_) | Refusal::DeadlineChanged | Refusal::LockChanged => Ok(()),
             other => Err(Error::refusal(other, identity)),
         },
         other => Err(unexpected(&other)),

@@ -128,12 +128,17 @@ async fn amendments_and_details_need_their_format_version() {
         let (names, ttl) = (|name| vec![LockName::new(name).unwrap()], Duration::from_secs(3600));
         let plain = NamedValue { value: b"v"[..].into(), details: None };
         let detailed = NamedValue { details: Some(b"1"[..].into()), ..plain.clone() };
-        service.acquire_by_name(&ops, names("a"), plain.clone(), ttl).await.unwrap().unwrap();
+        service
+            .acquire_by_name(&ops, LockName::new("a").unwrap(), plain.clone(), ttl)
+            .await
+            .unwrap()
+            .unwrap();
         let found = service.occupied_locks("", "").await.unwrap().found;
         let [(_, Occupancy::Held(holder))] = &found[..] else { panic!("{found:?}") };
         let grant = NamedGrant { names: names("a"), lease: holder.hashed_lease.unwrap() };
         let amended = service.amend_by_name(&ops, grant.clone(), plain, NewTtl::Keep).await;
-        let acquired = service.acquire_by_name(&ops, names("b"), detailed, ttl).await;
+        let acquired =
+            service.acquire_by_name(&ops, LockName::new("b").unwrap(), detailed, ttl).await;
         let is_known = version == FormatVersion::AMEND;
         let expected = if is_known { Ok(true) } else { Err(Code::NotSupported) };
         for result in [amended, acquired.map(|it| it.is_ok())] {
@@ -163,7 +168,7 @@ async fn new_holders_get_a_token_and_releases_a_receipt_from_their_format_on() {
         let value =
             |holder, count| NamedValue { value: [holder].into(), details: Some([count].into()) };
         let ttl = Duration::from_secs(3600);
-        service.acquire_by_name(&ops, vec![a.clone()], value(1, 1), ttl).await.unwrap().unwrap();
+        service.acquire_by_name(&ops, a.clone(), value(1, 1), ttl).await.unwrap().unwrap();
         for (next, has_new_token) in [(value(1, 2), false), (value(2, 1), is_known)] {
             let (before, grant) = read_key(&service, &a).await;
             assert!(service.amend_by_name(&ops, grant, next.clone(), NewTtl::Keep).await.unwrap());
@@ -194,7 +199,7 @@ async fn service_knows_its_own_leases_and_a_single_node_its_time() {
     for (maker, reader, name) in [(&one, &other, "a"), (&other, &one, "b"), (&one, &other, "c")] {
         let (name, value) =
             (LockName::new(name).unwrap(), NamedValue { value: [].into(), details: None });
-        maker.clone().acquire_by_name(&ops, vec![name.clone()], value, ttl).await.unwrap().unwrap();
+        maker.clone().acquire_by_name(&ops, name.clone(), value, ttl).await.unwrap().unwrap();
         let (holder, NamedGrant { names, lease }) = read_key(reader, &name).await;
         assert!(maker.has_made_lease(&lease) && !reader.has_made_lease(&lease));
         assert!(holder.expires_in < ttl);

@@ -13,6 +13,10 @@ use tenure_bench::process::Process;
 use crate::library::failed;
 
 const RELEASE: &str = "if redis.call('get',KEYS[1]) == ARGV[1] then return redis.call('del',KEYS[1]) else return 0 end";
+const ACQUIRE_TWO: &str = "if redis.call('exists',KEYS[1],KEYS[2]) > 0 then return 0 end \
+    for _, key in ipairs(KEYS) do redis.call('set',key,ARGV[1],'px',ARGV[2]) end return 2";
+const RELEASE_TWO: &str = "local n = 0 for _, key in ipairs(KEYS) do \
+    if redis.call('get',key) == ARGV[1] then n = n + redis.call('del',key) end end return n";
 const TTL_MILLIS: u32 = 30_000;
 /// With the crate's default, a sync of half a second would fail a request.
 const RESPONSE_MAX: Duration = Duration::from_secs(60);
@@ -104,6 +108,53 @@ impl Client for RedisTask {
         let mut release = self.release.key(&self.lock);
         let response = release.arg(&self.secret).invoke_async(&mut self.connection).await;
         expect("redis: EVALSHA", response, &Value::Int(1))
+    }
+}
+
+/// A server whose clients take two keys with one script, as those of node-redlock can.
+pub(crate) struct TwoKeys(pub(crate) Redis);
+
+pub(crate) struct TwoKeysTask {
+    task: RedisTask,
+    /// They acquire and release.
+    scripts: [Script; 2],
+}
+
+impl Contender for TwoKeys {
+    type Client = TwoKeysTask;
+
+    async fn client(&self, lock: &str) -> Result<TwoKeysTask, BenchError> {
+        Ok(TwoKeysTask {
+            task: self.0.client(lock).await?,
+            scripts: [ACQUIRE_TWO, RELEASE_TWO].map(Script::new),
+        })
+    }
+
+    fn process(&self) -> Option<Process> {
+        self.0.process()
+    }
+}
+
+impl Client for TwoKeysTask {
+    async fn acquire(&mut self) -> Result<(), BenchError> {
+        self.task.number += 1;
+        self.task.run_on_two_keys(&self.scripts[0]).await
+    }
+
+    async fn acquire_in_turn(&mut self) -> Result<(), BenchError> {
+        self.task.acquire_in_turn().await
+    }
+
+    async fn release(&mut self) -> Result<(), BenchError> {
+        self.task.run_on_two_keys(&self.scripts[1]).await
+    }
+}
+
+impl RedisTask {
+    async fn run_on_two_keys(&mut self, script: &Script) -> Result<(), BenchError> {
+        let mut call = script.key(&self.lock);
+        call.key(format!("{}/2", self.lock)).arg(self.number.to_string()).arg(TTL_MILLIS);
+        expect("redis: EVALSHA", call.invoke_async(&mut self.connection).await, &Value::Int(2))
     }
 }
 

@@ -14,6 +14,7 @@ use super::promise::Promises;
 use super::redis_keys::RedisKeys;
 use super::request::Requests;
 use super::resources::Resources;
+use super::roster::RosterHistory;
 use super::tables::Tables;
 use super::token::Tokens;
 use super::violation::{Finding, Violation, violated};
@@ -33,6 +34,7 @@ pub(super) struct CheckerState {
     pub(super) promises: Promises,
     pub(super) requests: Requests,
     pub(super) tables: Tables,
+    pub(super) roster: RosterHistory,
     pub(super) resources: Resources,
     /// Each of these three is set only in the runs of its workload.
     pub(super) jobs: Option<Jobs>,

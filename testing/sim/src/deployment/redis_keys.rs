@@ -7,7 +7,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure::Code;
 use tenure_core::{
-    Answer, Command, FirstHolder, LockName, Occupancy, RenewByToken, Role, SubmitError, Time, Token,
+    Answer, Command, FirstHolder, LockName, Occupancy, Role, SubmitError, Time, Token,
 };
 use tenure_service::{
     Backend, Error, Freshness, Host, Identity, NamedGrant, NamedValue, NewTtl, Service,
@@ -41,7 +41,6 @@ pub(crate) enum KeyAction {
     AmendAndExtend(Duration),
     AmendAndShorten(Duration),
     Extend(Duration),
-    /// As an earlier program does it.
     ExtendByToken(Duration),
     Shorten(Duration),
     /// Changes the value, which may change the token.
@@ -149,8 +148,8 @@ impl Execution {
     async fn set_if_absent(&self) -> Result<Option<Token>, Error> {
         let KeyCommand { name, key, action, .. } = &self.command;
         let (ttl, began_at) = (action.ttl().expect("a new key has one"), self.node.world().now());
-        let (identity, names) = (identity(), vec![key.clone()]);
-        if self.service.acquire_by_name(&identity, names, self.value(), ttl).await?.is_err() {
+        if self.service.acquire_by_name(&identity(), key.clone(), self.value(), ttl).await?.is_err()
+        {
             self.deployment.checker.refused(name, key.as_str(), began_at);
         }
         Ok(*self.host.granted.lock())
@@ -163,14 +162,7 @@ impl Execution {
         match self.command.action {
             KeyAction::Extend(ttl) => service.renew_by_name(identity, grant, ttl).await,
             KeyAction::ExtendByToken(ttl) => {
-                let renew = RenewByToken {
-                    name: key,
-                    token: holder.token,
-                    ttl,
-                    attributes: Default::default(),
-                };
-                let reply = service.backend().submit(Command::RenewByToken(renew.into())).await?;
-                Ok(matches!(reply.answer, Answer::Renewed(_)))
+                service.renew_by_token(identity, key, holder.token, ttl).await
             }
             KeyAction::Shorten(ttl) => {
                 service.shorten_by_name(identity, grant, ttl, holder.expires_at).await

@@ -44,6 +44,8 @@ pub struct Plan {
     pub crowded: bool,
     /// Whether nodes of a cluster lose their disks again and again, and are added under the same id.
     pub lost_disks: bool,
+    /// Whether the servers enroll as nodes of the Redis port.
+    pub roster: bool,
     /// Which faults there are.
     pub faults: FaultLevel,
     /// Whether operators break grants and end sessions.
@@ -72,6 +74,7 @@ impl Default for Plan {
             lost_writes: false,
             crowded: false,
             lost_disks: false,
+            roster: false,
             faults: FaultLevel::All,
             operators: true,
             many: true,
@@ -90,6 +93,7 @@ impl Default for Plan {
 pub(super) struct Drawn {
     pub(super) level: FaultLevel,
     pub(super) scopes: Vec<Scope>,
+    pub(super) has_roster: bool,
     pub(super) clients: usize,
     pub(super) tasks: u32,
     pub(super) limits: TaskLimits,
@@ -145,6 +149,7 @@ impl Plan {
             (self.lost_writes, "--lost-writes"),
             (self.crowded, "--crowded"),
             (self.lost_disks, "--lost-disks"),
+            (self.roster, "--roster"),
             (self.grows, "--growing"),
             (!self.many, "--single"),
         ];
@@ -185,6 +190,7 @@ impl Plan {
         let can_change = self.nodes > Some(1) && !self.lost_disks;
         Drawn {
             level: self.faults,
+            has_roster: self.roster,
             scopes,
             clients: self.draw_clients(rng),
             tasks: u32::try_from(rng.between(3, 8)).expect("a few") * self.tasks_factor(),

@@ -59,3 +59,12 @@ fn redis_keys_without_faults_get_all_answers() {
     let reports = all_hold(50, &Plan { faults: FaultLevel::None, ..plan(None) }).of_fixed_seeds();
     all_are_answered(&reports);
 }
+
+#[test]
+fn node_executes_commands_only_while_the_roster_lists_it() {
+    for nodes in [None, Some(3)] {
+        let plan = Plan { roster: true, ..plan(nodes) };
+        all_hold(100, &plan).often_have(&["first enrollments", "later enrollments"]);
+    }
+    all_repeat(10, &Plan { roster: true, ..plan(None) });
+}

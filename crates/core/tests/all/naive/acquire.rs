@@ -267,7 +267,7 @@ impl Naive {
         }
     }
 
-    fn check_kinds(&self, request: &Acquire) -> Result<(), String> {
+    pub(super) fn check_kinds(&self, request: &Acquire) -> Result<(), String> {
         for want in request.wants.iter().filter(|want| !self.is_idle(&want.name)) {
             let has = self.lock(&want.name).and_then(|lock| lock.permits);
             let fine = match (self.resized(&want.name), want.claim) {

@@ -122,6 +122,9 @@ pub(crate) fn answer_text(answer: &Answer) -> String {
         Answer::TableDropped { deleted } => format!("table dropped {deleted}"),
         Answer::Ids(ids) => format!("ids {} from {}", ids.count, ids.first),
         Answer::Start(start) => start_text(start),
+        Answer::Committed(all) => {
+            format!("committed {:?}", Vec::from_iter(all.iter().map(answer_text)))
+        }
         Answer::JobChanged { is_accepted } => format!("job changed {is_accepted}"),
         Answer::Refused(refusal) => format!("refused: {}", refusal_text(refusal)),
     }
@@ -188,6 +191,7 @@ fn refusal_text(refusal: &Refusal) -> String {
         }
         Refusal::RequestFinished { ended, token, .. } => super::acquire::finished(*ended, *token),
         Refusal::RequestIdReused => "request id reused".into(),
+        Refusal::LockChanged => "lock changed".into(),
         Refusal::DeadlineChanged => "deadline changed".into(),
         Refusal::Superseded => "superseded".into(),
         Refusal::Lost(lost) => {

@@ -85,6 +85,7 @@ fn answer(answer: &Answer) -> Vec<u8> {
         Answer::TableDropped { deleted } => encode!("table dropped", deleted),
         Answer::Ids(it) => encode!("ids", it.first, it.count),
         Answer::Start(it) => start(it),
+        Answer::Committed(all) => encode!("committed", each(all, self::answer)),
         Answer::JobChanged { is_accepted } => encode!("job changed", is_accepted),
         Answer::Refused(it) => refusal(it),
     }
@@ -137,6 +138,7 @@ fn refusal(refusal: &Refusal) -> Vec<u8> {
         Refusal::RequestFinished { ended, token, force } => encode!("over", ended, token, force),
         Refusal::RequestIdReused => encode!("reused"),
         Refusal::Lost(it) => encode!("lost", it.reason, it.ended_ago, it.token),
+        Refusal::LockChanged => encode!("lock changed"),
         Refusal::DeadlineChanged => encode!("deadline changed"),
         Refusal::SessionEnded(end) => encode!("no session", end),
         Refusal::NotFound { what } => encode!("not found", what),

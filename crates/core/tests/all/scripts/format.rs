@@ -56,6 +56,7 @@ impl World {
             Answer::Start(_) | Answer::JobChanged { .. } => {
                 panic!("scripts have no dates, and so no jobs")
             }
+            Answer::Committed(_) => panic!("scripts have no Redis keys"),
             Answer::Ids(ids) => format!("ids {} to {}", ids.first, ids.first + ids.count - 1),
             Answer::Refused(refusal) => self.format_refusal(refusal),
         }
@@ -97,6 +98,7 @@ impl World {
                 format!("request finished: {}{token}{force}", format_ended(*ended))
             }
             Refusal::RequestIdReused => "request id reused".into(),
+            Refusal::LockChanged => "lock changed".into(),
             Refusal::DeadlineChanged => "deadline changed".into(),
             Refusal::Superseded => "superseded".into(),
             Refusal::Lost(lost) => {

@@ -5,20 +5,21 @@ use tenure_core::{
     Refusal, RequestName, Revision, RowKey, RowName, RowValue, SessionHandle, SessionSecret,
     TableName, WriteRow,
 };
+use tenure_runtime::Runtime;
 use tenure_service::Backend;
 
-use super::roster::Roster;
-use super::state::SESSION_TTL;
+use crate::roster::Roster;
+use crate::state::SESSION_TTL;
 
 /// It is only logged, and the call is repeated.
-pub(super) type StorageError = Box<dyn std::error::Error + Send + Sync>;
+pub(crate) type StorageError = Box<dyn std::error::Error + Send + Sync>;
 
-pub(super) struct NodeSession<'a> {
+pub(crate) struct NodeSession<'a> {
     backend: &'a dyn Backend,
     handle: Option<SessionHandle>,
 }
 
-pub(super) struct RosterRow<'a> {
+pub(crate) struct RosterRow<'a> {
     backend: &'a dyn Backend,
     name: RowName,
     /// Of the roster that was last returned or written; `None`: the row is absent.
@@ -26,20 +27,22 @@ pub(super) struct RosterRow<'a> {
 }
 
 impl<'a> NodeSession<'a> {
-    pub(super) fn new(backend: &'a dyn Backend) -> Self {
+    pub(crate) fn new(backend: &'a dyn Backend) -> Self {
         NodeSession { backend, handle: None }
     }
 
     /// Opens a new session if there is none, or it has ended.
-    pub(super) async fn keep_alive(&mut self) -> Result<SessionHandle, StorageError> {
+    pub(crate) async fn keep_alive(
+        &mut self,
+        runtime: &dyn Runtime,
+    ) -> Result<SessionHandle, StorageError> {
         if let Some(session) = self.handle {
             match self.backend.submit(Command::KeepAlive { session }).await?.answer {
                 Answer::KeptAlive(_) => return Ok(session),
                 _ => self.handle = None,
             }
         }
-        let mut secret = [0; _];
-        getrandom::fill(&mut secret).expect("the operating system gives random numbers");
+        let secret = std::array::from_fn(|_| runtime.random().to_le_bytes()[0]);
         let open = OpenSession {
             caller: caller(),
             ttl: SESSION_TTL,
@@ -53,7 +56,7 @@ impl<'a> NodeSession<'a> {
         }
     }
 
-    pub(super) async fn end(self) {
+    pub(crate) async fn end(self) {
         let Some(SessionHandle { id, secret }) = self.handle else { return };
         let end = EndSession { caller: caller(), id, by: EndedBy::Itself(secret) };
         // Otherwise it expires.
@@ -62,14 +65,14 @@ impl<'a> NodeSession<'a> {
 }
 
 impl<'a> RosterRow<'a> {
-    pub(super) fn new(backend: &'a dyn Backend) -> Self {
+    pub(crate) fn new(backend: &'a dyn Backend) -> Self {
         let key = RowKey::new("roster").expect("a word is a key");
         let name = RowName::new(TableName::of_redis_port(), key).expect("it is short");
         RosterRow { backend, name, revision: None }
     }
 
     /// `None`: nothing newer was found.
-    pub(super) async fn read(&mut self) -> Result<Option<Roster>, StorageError> {
+    pub(crate) async fn read(&mut self) -> Result<Option<Roster>, StorageError> {
         let row = self.backend.row(&self.name).await?;
         let revision = row.as_ref().map(|row| row.revision);
         // An earlier revision is a stale read, or the database has lost writes. A refused write tells which.
@@ -83,7 +86,7 @@ impl<'a> RosterRow<'a> {
     }
 
     /// False: another node has written meanwhile.
-    pub(super) async fn write(&mut self, roster: &Roster) -> Result<bool, StorageError> {
+    pub(crate) async fn write(&mut self, roster: &Roster) -> Result<bool, StorageError> {
         let value = RowValue::new(serde_json::to_string(roster)?)?;
         let condition = self.revision.map_or(Condition::Absent, Condition::At);
         let written = self.put(condition, Put::Value { value, topic: None, session: None }).await?;

@@ -1,4 +1,4 @@
-//! What a node knows of its term, and what it wants the roster to say. All of it is pure.
+//! What a node knows of its enrollment, and what it wants the roster to say. All of it is pure.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -6,39 +6,35 @@ use std::time::Duration;
 use tenure_core::SessionId;
 use tenure_runtime::Moment;
 
-use super::gate::Gate;
-use super::roster::{Node, Roster};
-use crate::Sentinel;
+use crate::roster::{Node, Roster, Sentinel};
 
-pub(super) const SESSION_TTL: Duration = Duration::from_secs(3);
+pub(crate) const SESSION_TTL: Duration = Duration::from_secs(3);
 /// For how long a node relies on a keep-alive, from when it sent it. After that, its clients may have turned to another node.
-pub(super) const VALIDITY: Duration = Duration::from_secs(2);
+pub(crate) const VALIDITY: Duration = Duration::from_secs(2);
 
-pub(super) struct State {
-    pub(super) id: u64,
-    pub(super) term: u64,
-    pub(super) gate: Gate,
+pub(crate) struct State {
+    pub(crate) id: u64,
+    pub(crate) enrollment: u64,
     /// As it was last read or written.
-    pub(super) roster: Roster,
+    pub(crate) roster: Roster,
     /// That of another node.
-    pub(super) ended_session: Option<SessionId>,
-    pub(super) is_leaving: bool,
-    pub(super) is_ready: bool,
+    pub(crate) ended_session: Option<SessionId>,
+    pub(crate) is_leaving: bool,
+    pub(crate) is_ready: bool,
     sentinel: Option<Sentinel>,
     /// With the end of its validity.
     session: Option<(SessionId, Moment)>,
-    /// The latest time without a lapse. It ends when the next confirmation of the term is due.
+    /// The latest time without a lapse. It ends when the next confirmation of the enrollment is due.
     timely: Range<Moment>,
-    /// Whether the term is known to last until then.
+    /// Whether the enrollment is known to last until then.
     is_confirmed: bool,
 }
 
 impl State {
-    pub(super) fn new(id: u64, sentinel: Option<Sentinel>, now: Moment) -> Self {
+    pub(crate) fn new(id: u64, sentinel: Option<Sentinel>, now: Moment) -> Self {
         State {
             id,
-            term: 0,
-            gate: Gate::new(id),
+            enrollment: 0,
             roster: Roster::default(),
             ended_session: None,
             is_leaving: false,
@@ -50,50 +46,49 @@ impl State {
         }
     }
 
-    pub(super) fn lasts_until(&self, moment: Moment) -> bool {
+    pub(crate) fn lasts_until(&self, moment: Moment) -> bool {
         self.is_confirmed && moment < self.timely.end
     }
 
-    /// Whether a confirmation of the term was overdue for a part of this time.
-    pub(super) fn has_lapsed(&self, during: Range<Moment>) -> bool {
+    /// Whether a confirmation of the enrollment was overdue for a part of this time.
+    pub(crate) fn has_lapsed(&self, during: Range<Moment>) -> bool {
         during.start < self.timely.start || self.timely.end <= during.end
     }
 
-    pub(super) fn record_keep_alive(&mut self, session: SessionId, sent_at: Moment, now: Moment) {
+    pub(crate) fn record_keep_alive(&mut self, session: SessionId, sent_at: Moment, now: Moment) {
         self.session = Some((session, sent_at + VALIDITY));
         self.extend_validity(now);
     }
 
-    pub(super) fn record_roster(&mut self, roster: Roster, now: Moment) {
+    pub(crate) fn record_roster(&mut self, roster: Roster, now: Moment) {
         let was_listed = self.listed().is_some();
         self.roster = roster;
         if was_listed && self.listed().is_none() {
-            self.end_term(now);
+            self.end_enrollment(now);
         }
         self.extend_validity(now);
     }
 
     /// The clients of a node that is not ready go to another one.
-    pub(super) fn set_ready(&mut self, is_ready: bool, now: Moment) {
+    pub(crate) fn set_ready(&mut self, is_ready: bool, now: Moment) {
         if std::mem::replace(&mut self.is_ready, is_ready) && !is_ready {
-            self.end_term(now);
+            self.end_enrollment(now);
         }
     }
 
-    pub(super) fn end_term(&mut self, now: Moment) {
-        self.term += 1;
+    pub(crate) fn end_enrollment(&mut self, now: Moment) {
+        self.enrollment += 1;
         self.is_confirmed = false;
         self.expect_confirmation(now + VALIDITY, now);
-        self.gate.close();
     }
 
     /// The roster to write, unless it says all that it should.
-    pub(super) fn changed_roster(&self) -> Option<Roster> {
+    pub(crate) fn changed_roster(&self) -> Option<Roster> {
         let mut roster = self.roster.clone();
         roster.remove(|node| Some(node.session) == self.ended_session);
         match self.is_leaving {
             true => roster.remove(|node| node.id == self.id),
-            false => roster.put(self.node()?, self.gate.place()),
+            false => roster.put(self.node()?),
         }
         (roster != self.roster).then_some(roster)
     }
@@ -102,7 +97,7 @@ impl State {
         let sentinel = self.sentinel.as_ref();
         Some(Node {
             id: self.id,
-            term: self.term,
+            enrollment: self.enrollment,
             session: self.session?.0,
             sentinel: sentinel.filter(|_| self.is_ready).map(|it| it.name.clone()),
             address: sentinel.and_then(|it| it.advertise.clone()),
@@ -110,10 +105,13 @@ impl State {
     }
 
     fn listed(&self) -> Option<&Node> {
-        self.roster.nodes.iter().find(|node| (node.id, node.term) == (self.id, self.term))
+        self.roster
+            .nodes
+            .iter()
+            .find(|node| (node.id, node.enrollment) == (self.id, self.enrollment))
     }
 
-    /// A session protects the term only once the roster names it.
+    /// A session protects the enrollment only once the roster names it.
     fn extend_validity(&mut self, now: Moment) {
         let Some((session, end)) = self.session else { return };
         if self.listed().is_some_and(|node| node.session == session) {
