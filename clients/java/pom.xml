@@ -121,6 +121,17 @@
               <pomFile>${project.build.directory}/relocations/0.1.0.pom</pomFile>
             </configuration>
           </execution>
+          <execution>
+            <id>relocate-0.2.0</id>
+            <phase>install</phase>
+            <goals>
+              <goal>install-file</goal>
+            </goals>
+            <configuration>
+              <file>${project.build.directory}/relocations/0.2.0.pom</file>
+              <pomFile>${project.build.directory}/relocations/0.2.0.pom</pomFile>
+            </configuration>
+          </execution>
         </executions>
       </plugin>
       <plugin>
