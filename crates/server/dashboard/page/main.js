@@ -108,7 +108,7 @@ async function startUpdates() {
   updates = new AbortController();
   const { signal } = updates;
   isPaused = false;
-  update(byId("pause"), "Pause");
+  update(byId("pause"), "Pause updates");
   let previousMs = 0;
   while (!signal.aborted) {
     const began = performance.now();
@@ -125,7 +125,7 @@ async function startUpdates() {
 function pause() {
   updates.abort();
   isPaused = true;
-  update(byId("pause"), "Resume");
+  update(byId("pause"), "Resume updates");
   update(byId("health"), badge("warning", "Paused"));
 }
 

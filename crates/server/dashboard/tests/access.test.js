@@ -114,7 +114,7 @@ test("a client certificate needs no key", async (t) => {
     clientCertificates: [{ origin: url, ...client }],
   });
   await expectText(page, "on-call");
-  await expectAll(page.getByRole("button"), /Pause/);
+  await expectAll(page.getByRole("button"), /Pause updates/);
 });
 
 test("text from clients stays text", async (t) => {

@@ -11,10 +11,10 @@ test("changes appear once and in order, also after a pause", async (t) => {
   const grant = await server.acquire("a");
   await expectAll(rows(page, "Changes"), /^a granted/);
   const closed = page.waitForEvent("requestfailed", (request) => request.url().includes("/v1/changes"));
-  await press(page, "Pause");
+  await press(page, "Pause updates");
   await closed;
   await server.release(grant);
-  await press(page, "Resume");
+  await press(page, "Resume updates");
   await expectAll(rows(page, "Changes"), /^a released/, /^a granted/);
   await page.getByLabel("Show").selectOption("Rows");
   await expectText(page, "Waiting for changes");
@@ -54,9 +54,9 @@ test("too many changes are skipped, and the list says so", async (t) => {
   await expectText(page, "Waiting for changes");
   await server.acquire("first");
   await expectAll(rows(page, "Changes"), /^first/);
-  await press(page, "Pause");
+  await press(page, "Pause updates");
   await server.acquireMany(5000);
-  await press(page, "Resume");
+  await press(page, "Resume updates");
   await expectText(page, "Changes can be missing here");
   assert.equal(await rows(page, "Changes").count(), 200);
   await server.acquire("last");
