@@ -1,7 +1,7 @@
 image:
   # Where you have pushed the image of the release.
   repository: registry.example.org/tenure
-  # The default is the version of the chart.
+  # The default is the version of the chart. Put a number in quotes.
   tag: ""
 imagePullSecrets: []
 
@@ -52,6 +52,8 @@ commonLabels: {}
 redis:
   # Serve Redis lock libraries at port 7479, with TLS.
   enabled: false
+  # The name of a master, such as `tenure`. With it, each pod also answers as a Sentinel, for clients inside Kubernetes.
+  sentinel: ""
 
 networkPolicy:
   # Let only nodes reach the peer port.

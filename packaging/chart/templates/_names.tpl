@@ -38,6 +38,11 @@ namespace: {{ quote (first .).Release.Namespace }}
 {{ .Values.tls.serverName | default (include "tenure.name" .) }}
 {{- end }}
 
+{{/* The name of a node's pod before this resolves in all namespaces. */}}
+{{- define "tenure.nodeDomain" -}}
+{{ include "tenure.name" . }}-peers.{{ .Release.Namespace }}.svc
+{{- end }}
+
 {{- define "tenure.peers" -}}
 {{- $name := include "tenure.name" . }}
 {{- range $index := until (int .Values.replicas) }}

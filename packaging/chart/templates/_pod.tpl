@@ -49,6 +49,15 @@ spec:
         {{- if .Values.redis.enabled }}
         - --redis-listen={{ $host }}:7479
         {{- end }}
+        {{- with .Values.redis.sentinel }}
+        - {{ print "--redis-sentinel=" . | quote }}
+        {{- if $isNode }}
+        - --redis-advertise={{ include "tenure.name" $ }}-$(TENURE_NODE_ID).{{ include "tenure.nodeDomain" $ }}:7479
+        {{- else }}
+        {{- /* DNS does not have the names of a Deployment's pods. */}}
+        - --redis-advertise=$(POD_IP):7479
+        {{- end }}
+        {{- end }}
       env:
         - name: IS_INSTALLED_STORAGE_KIND
           valueFrom:
@@ -61,6 +70,11 @@ spec:
         - name: TENURE_STORE
           valueFrom:
             secretKeyRef: { name: {{ .Values.database.existingSecret }}, key: url }
+        {{- if .Values.redis.sentinel }}
+        - name: POD_IP
+          valueFrom:
+            fieldRef: { fieldPath: status.podIP }
+        {{- end }}
         {{- end }}
         {{- with .Values.formatVersion }}
         - { name: TENURE_FORMAT_VERSION, value: {{ quote . }} }

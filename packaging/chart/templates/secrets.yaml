@@ -39,6 +39,8 @@ data:
   {{- else }}
   {{- $host := print $name "." .Release.Namespace }}
   {{- $names := list $name $host (print $host ".svc") (print $host ".svc.cluster.local") "localhost" }}
+  {{- /* Also without Sentinels, which an upgrade can turn on. */}}
+  {{- $names = append $names (print "*." (include "tenure.nodeDomain" .)) }}
   {{- $pair := genSelfSignedCert $name (list "127.0.0.1") (append $names (include "tenure.serverName" .) | uniq) 3650 }}
   tls.crt: {{ b64enc $pair.Cert }}
   tls.key: {{ b64enc $pair.Key }}

@@ -1,5 +1,6 @@
 """What the chart renders."""
 
+import base64
 import json
 import re
 from pathlib import Path
@@ -19,11 +20,49 @@ def test_manifests_are_generated_from_the_chart() -> None:
     run("diff", "--unified", "--exclude=backup.yaml", "--exclude=restore.yaml", "packaging/kubernetes", "generated")
 
 
-@pytest.mark.parametrize("value", ["replicas=4", "replica=5", "updateStrategy=Recreate", "alerts.enabled=true"])
+@pytest.mark.parametrize(
+    "value", ["replicas=4", "replica=5", "updateStrategy=Recreate", "alerts.enabled=true", "redis.sentinel=locks"]
+)
 def test_invalid_value_is_named(value: str) -> None:
     done = attempt("helm", "template", CHART, f"--set={value}")
     assert done.returncode != 0
     assert value.partition("=")[0] in done.stderr
+
+
+@pytest.mark.parametrize("longest", ["a" * 45, "tenure".ljust(52, "a")])
+def test_release_name_must_fit_the_pods_of_nodes(longest: str) -> None:
+    run("helm", "template", longest, CHART)
+    assert f"at most {len(longest)} characters" in attempt("helm", "template", f"{longest}a", CHART).stderr
+    run("helm", "template", f"{longest}a", CHART, "--set=database.existingSecret=url")
+
+
+def test_numeric_tag_is_rendered_as_written_or_refused() -> None:
+    assert "tenure:20270101\n" in run("helm", "template", CHART, "--set=image.tag=20270101")
+    # As in a file of values, these numbers are floats.
+    assert "tenure:999999\n" in run("helm", "template", CHART, "--set-json=image.tag=999999")
+    assert "image.tag" in attempt("helm", "template", CHART, "--set-json=image.tag=1000000").stderr
+
+
+@pytest.mark.parametrize(
+    ("database", "variable", "host"),
+    [("", "TENURE_NODE_ID", "tenure-$(TENURE_NODE_ID).tenure-peers.team.svc"), ("url", "POD_IP", "$(POD_IP)")],
+)
+def test_each_sentinel_advertises_its_pod(database: str, variable: str, host: str) -> None:
+    flags = ["--namespace=team", f"--set=database.existingSecret={database},redis.enabled=true"]
+    assert "sentinel" not in run("helm", "template", "tenure", CHART, *flags)
+    text = run("helm", "template", "tenure", CHART, *flags, "--set=redis.sentinel=locks")
+    [controller] = (one for one in yaml.safe_load_all(text) if one and "template" in one.get("spec", {}))
+    [container] = controller["spec"]["template"]["spec"]["containers"]
+    assert {"--redis-sentinel=locks", f"--redis-advertise={host}:7479"} <= set(container["args"])
+    assert variable in [one["name"] for one in container["env"]]
+
+
+def test_certificate_has_the_names_of_the_sentinels() -> None:
+    text = run("helm", "template", "locks", CHART, "--dry-run=server", "--show-only=templates/secrets.yaml")
+    _, secret = yaml.safe_load_all(text)
+    Path("tls.crt").write_bytes(base64.b64decode(secret["data"]["tls.crt"]))
+    host = "locks-tenure-5.locks-tenure-peers.default.svc"
+    run("openssl", "verify", "-CAfile", "tls.crt", "-verify_hostname", host, "tls.crt")
 
 
 def test_api_server_accepts_the_values_for_pods() -> None:
