@@ -27,7 +27,7 @@ use crate::reply::Reply;
 use crate::transaction::{Action, Change, Transaction};
 
 /// After so many conflicts, extensions give up their place in the order of all commands, so that no busy lock can starve them.
-const EXTENSION_CONFLICTS_MAX: usize = 3;
+const EXTENSION_CONFLICTS_MAX: usize = 8;
 /// An invocation fails after so many conflicts, if it is also older than [`OUTAGE_WAIT_MAX`].
 const CONFLICTS_MAX: usize = 1_000;
 /// Before an invocation that was not executed is repeated.

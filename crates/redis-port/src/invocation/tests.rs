@@ -254,7 +254,7 @@ async fn busy_locks_do_not_starve_a_batch_of_renewals() {
         let mut fixture = Fixture::new(format, &held).await;
         let reply = fixture.race(&format!("EVAL|{script}|3|busy|calm|gone"), &[rival; 50]).await;
         assert_eq!(reply, Ok(Reply::Integer(2)));
-        assert_eq!(fixture.run("HGET busy ann").await, Reply::text("5"), "four attempts");
+        assert_eq!(fixture.run("HGET busy ann").await, Reply::text("10"), "nine attempts");
         for command in ["TTL busy", "TTL calm"] {
             assert!(matches!(fixture.run(command).await, Reply::Integer(901..)));
         }

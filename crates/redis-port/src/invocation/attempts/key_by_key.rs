@@ -107,6 +107,10 @@ impl Attempts<'_> {
         self.commit.send_all(&releases).await.into_iter().try_for_each(|it| it.map(drop))?;
         // The refusal is forgotten, too: the rival may be undoing its own acquires.
         self.progress = Progress::default();
+        if let Some(enrollment) = self.origin.enrollment {
+            // Such a rival does not try again, so its undo must be over. After an error, both may lose.
+            let _ = enrollment.wait_for_earlier_nodes().await;
+        }
         let runtime = SystemRuntime::current();
         let longest = runtime.now().since(self.origin.arrival).min(PAUSE_MAX);
         runtime.sleep(longest.mul_f64(runtime.random() as f64 / u64::MAX as f64)).await;
