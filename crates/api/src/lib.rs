@@ -73,8 +73,8 @@ pub use lock::{
     AcquireRequest, BreakAnswer, BreakRequest, CheckAnswer, CheckRequest, ConvertRequest,
     EndedName, Grant, GrantedName, HandOverRequest, HistoryView, Holder, KindName, LockHolder,
     LockState, LockView, Locks, LocksQuery, LostName, Many, ManyResult, Mode, RecallAnswer,
-    RecallRequest, RecallView, ReleaseRequest, Released, RenewRequest, Renewed, ResizeAnswer,
-    ResizeRequest, SortName, StateFilter, Waiter, Wanted,
+    RecallRequest, RecallView, ReleaseRequest, ReleaseWithDelayRequest, Released, RenewRequest,
+    Renewed, ResizeAnswer, ResizeRequest, SortName, StateFilter, Waiter, Wanted,
 };
 pub use lock_details::LockDetails;
 pub use message::{MessageEvent, MessageKind, MessagesQuery, Published, RecoveredEvent};

@@ -16,7 +16,7 @@ mod request;
 
 pub use request::{
     AcquireRequest, BreakRequest, CheckRequest, ConvertRequest, HandOverRequest, LocksQuery,
-    RecallRequest, ReleaseRequest, RenewRequest, ResizeRequest, Wanted,
+    RecallRequest, ReleaseRequest, ReleaseWithDelayRequest, RenewRequest, ResizeRequest, Wanted,
 };
 
 /// How a plain lock is held.

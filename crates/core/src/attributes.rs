@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use crate::purpose::{Place, Purpose, RunEnd};
 use crate::sections::{Sections, sections};
+use crate::time::WallTime;
 
 sections! {
     /// Optional data of a request and its grant. A plain lock has none.
@@ -31,6 +32,8 @@ sections! {
         /// Whether `once` of a client library has sent it. Then a release of the lease finishes the run, and a job that it
         /// creates without a start can be [forgotten](crate::job::JobAction::Forget).
         12 => is_of_once: bool,
+        /// After a release, the lock stays unavailable until this date. Unlike other delays, it counts time without a server.
+        13 => opens_at: Option<WallTime>,
     }
 }
 

@@ -10,6 +10,7 @@ mod attributes;
 pub(crate) mod capacity;
 mod checks;
 mod convert;
+mod dated_delay;
 mod deadlock;
 mod end;
 mod expiry;

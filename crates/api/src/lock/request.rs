@@ -195,6 +195,18 @@ pub struct HandOverRequest {
     pub request_id: Option<RequestId>,
 }
 
+/// `POST …/release_with_delay`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReleaseWithDelayRequest {
+    /// The lease.
+    #[serde(with = "wire::text")]
+    #[schema(value_type = String)]
+    pub lease: Lease,
+    /// For how long the lock stays unavailable. Time without a server counts.
+    pub delay: Seconds,
+}
+
 /// `POST …/recall`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

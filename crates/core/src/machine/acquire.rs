@@ -51,7 +51,7 @@ impl Machine {
             Err(identity) => identity,
         };
         let adapted = self.adapt_to_resized(request);
-        let request = adapted.as_ref();
+        let (original, request) = (request, adapted.as_ref());
         let owner = owner_name(request);
         let place = self.place_of(request);
         if let Some(start) = &request.start
@@ -66,6 +66,9 @@ impl Machine {
         let wants: Vec<(&LockName, Claim)> =
             request.wants.iter().map(|want| (&want.name, want.claim)).collect();
         let free = wants.iter().all(|(name, claim)| self.is_available(name, *claim, None));
+        if !free && wants.iter().any(|(name, _)| self.end_overdue_delay(name)) {
+            return self.grant_or_enqueue(original, parent);
+        }
         // A start that has a place adds no waiter.
         self.check_bounds(request, free || place.is_some())?;
         if let Some(start) = self.start_of(request) {

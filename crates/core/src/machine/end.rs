@@ -112,7 +112,7 @@ impl Machine {
         let past = self.past_grant(id, name, ended, attribution);
         let ticket = self.ticket(id);
         let part = ticket.part(name).expect("the ticket holds it").clone();
-        let opens_at = opens_at(ticket, ended, now);
+        let opens_at = self.apply_date(id, name, ended, opens_at(ticket, ended, now));
         let lock = self.add_to_history(id, name, past);
         lock.remove_holder(part.token, part.claim);
         let unheld = !lock.is_held();
@@ -139,13 +139,21 @@ impl Machine {
 
     /// Ends the delay that keeps a lock unavailable. Returns whether there was one.
     pub(super) fn end_delay(&mut self, name: &LockName, attribution: Attribution<'_>) -> bool {
+        let had_delay = self.remove_delay(name);
+        if had_delay {
+            self.record_lock_change(name, Action::Opened, attribution);
+        }
+        had_delay
+    }
+
+    /// Like [`Self::end_delay`], without a change in the feed.
+    pub(super) fn remove_delay(&mut self, name: &LockName) -> bool {
         let now = self.state.now;
         let Some(lock) = self.state.locks.get_mut(name) else { return false };
         let before = lock.opens_at();
         if before > now {
             lock.set_opens_at(now);
             self.index.deadlines.remove_named(before, NamedDeadline::LockOpens(name.clone()));
-            self.record_lock_change(name, Action::Opened, attribution);
         }
         before > now
     }

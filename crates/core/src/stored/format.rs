@@ -36,6 +36,8 @@ impl FormatVersion {
     pub const CONDITIONAL_DOWNGRADE: Self = FormatVersion(9);
     /// Adds transactions. No node of the Redis port expects to execute alone.
     pub const TRANSACTIONS: Self = FormatVersion(10);
+    /// Adds [`Attributes::opens_at`](crate::Attributes::opens_at).
+    pub const DATED_DELAYS: Self = FormatVersion(10);
     /// The highest version that this program knows.
     pub const LATEST: Self = Self::TRANSACTIONS;
 

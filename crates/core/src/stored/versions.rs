@@ -12,7 +12,7 @@
 //! | 9 | [`StartTerms`](crate::job::StartTerms), [`Attributes::place`], [`Attributes::counts_if_cancelled`], [`JobAction::Declare`], [`JobAction::Adopt`] | compact records and their pages, in a database | |
 //! | 9 | [`can_hand_over`](crate::Amend::can_hand_over), [`receipt`](crate::Release::receipt), details without [`Attributes::redis_value`] | receipts | no limit applies to the Redis port's own row and sessions |
 //! | 9 | [`Attributes::is_of_once`], [`JobAction::Forget`], [`if_token`](crate::Convert::if_token) | | |
-//! | 10 | [`Command::Transaction`] | | |
+//! | 10 | [`Command::Transaction`], [`Attributes::opens_at`] | | |
 
 use std::time::Duration;
 
@@ -32,8 +32,10 @@ impl Command {
     /// [`Answer::Done`](crate::Answer::Done).
     pub fn requirement(&self) -> Option<Requirement> {
         let needs = |what, version| Some(Requirement { what, version });
+        let has_date = self.attributes().is_some_and(|it| it.opens_at.is_some());
         let has_details = self.attributes().is_some_and(|it| it.redis_details.is_some());
         match self {
+            _ if has_date => needs("a release with a delay", FormatVersion::DATED_DELAYS),
             Command::Amend(_) => needs("changing a value", FormatVersion::AMEND),
             Command::RenewByToken(_) => needs("this extension", FormatVersion::AMEND),
             Command::Transaction(_) => needs("a transaction", FormatVersion::TRANSACTIONS),

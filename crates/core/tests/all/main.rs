@@ -6,6 +6,7 @@ mod attributes;
 mod backend;
 mod bounds;
 mod commands;
+mod dated_delay;
 mod hostile;
 mod lists;
 mod marks;

@@ -3,7 +3,8 @@
 use axum::response::Response;
 use tenure_api::{
     AcquireRequest, BadReason, CheckAnswer, CheckRequest, ConvertRequest, Grant, HandOverRequest,
-    LockView, Locks, LocksQuery, Problem, ReleaseRequest, Released, RenewRequest, Renewed,
+    LockView, Locks, LocksQuery, Problem, ReleaseRequest, ReleaseWithDelayRequest, Released,
+    RenewRequest, Renewed,
 };
 use tenure_core::Role;
 
@@ -146,6 +147,17 @@ pub(super) async fn check(mut call: Call) -> Result<Response, Error> {
     let (_, name) = call.lock(Role::Read)?;
     let request: CheckRequest = call.read().await?;
     call.ok(&call.app.service.check(&name, request).await?)
+}
+
+/// Releases a grant, and keeps its lock unavailable for some time.
+#[utoipa::path(
+    post, path = "/v1/locks/{name}/release_with_delay", tag = "locks", params(("name" = String, Path, description = "The lock")),
+    request_body = ReleaseWithDelayRequest, responses((status = 200, body = Released), (status = "default", body = Problem))
+)]
+pub(super) async fn release_with_delay(mut call: Call) -> Result<Response, Error> {
+    let (caller, name) = call.lock(Role::Lock)?;
+    let request: ReleaseWithDelayRequest = call.read().await?;
+    call.ok(&call.app.service.release_with_delay(&caller, name, request).await?)
 }
 
 /// Takes a grant over from a process that passed its lease on: a new lease and a higher token, never free in between.

@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use tenure_api::{AcquireRequest, BadReason, Grant, Mode, Wanted};
 use tenure_core::{Acquire, Claim, LeaseRecord, Life, Want, Weight, limits, marks};
 
-use super::fields::{GRANT_TTL_DEFAULT, HOLD_MAX, at_most, life, permits, request_name};
+use super::fields::{GRANT_TTL_DEFAULT, HOLD_MAX, at_most, delay, life, permits, request_name};
 use super::queue::{AcquireOutcome, Hold};
 use crate::host::CountedEvent;
 use crate::{Error, Identity, Service};
@@ -74,8 +74,7 @@ fn command(
     let wants = wants(identity, &mut request)?;
     let default_ttl = identity.ttl_max.map_or(GRANT_TTL_DEFAULT, |max| max.min(GRANT_TTL_DEFAULT));
     let life = life(request.session, request.ttl, identity)?;
-    // A lock that stays closed has no holder, whose TTL the key's bound would limit. So the bound limits that time, too.
-    let at_least_max = identity.ttl_max.unwrap_or(limits::AT_LEAST_MAX).min(limits::AT_LEAST_MAX);
+
     Ok(Box::new(Acquire {
         caller: identity.caller(),
         wants,
@@ -86,7 +85,7 @@ fn command(
         reentrant: request.reentrant.unwrap_or(false),
         lock_delay: at_most("lock_delay", request.lock_delay, limits::LOCK_DELAY_MAX)?
             .unwrap_or_default(),
-        at_least: at_most("at_least", request.at_least, at_least_max)?.unwrap_or_default(),
+        at_least: delay("at_least", request.at_least, identity)?,
         note: request.note,
         request: request_name(request.request_id),
         lease,

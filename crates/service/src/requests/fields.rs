@@ -26,7 +26,12 @@ pub fn duration_within(
     if given < min || given > max {
         let (min, max) = (Seconds(min), Seconds(max));
         let detail = format!("`{field}` is a duration from {min} s to {max} s");
-        return Err(Error::field(field, BadReason::Range, detail));
+        let mut error = Error::field(field, BadReason::Range, detail);
+        if given > max.get() {
+            (error.limit, error.max) =
+                (Some(format!("{field}_ms")), u64::try_from(max.get().as_millis()).ok());
+        }
+        return Err(error);
     }
     Ok(Some(given))
 }
@@ -44,6 +49,16 @@ pub(super) fn at_most(
 pub(super) fn ttl(given: Option<Seconds>, identity: &Identity) -> Result<Option<Duration>, Error> {
     let max = identity.ttl_max.map_or(limits::TTL_MAX, |max| max.min(limits::TTL_MAX));
     duration_within("ttl", given, limits::TTL_MIN.min(max), max)
+}
+
+/// How long a lock stays unavailable after its release. A key can block it no longer than it can hold it without a renewal.
+pub(super) fn delay(
+    field: &str,
+    given: Option<Seconds>,
+    identity: &Identity,
+) -> Result<Duration, Error> {
+    let max = identity.ttl_max.unwrap_or(limits::AT_LEAST_MAX).min(limits::AT_LEAST_MAX);
+    Ok(at_most(field, given, max)?.unwrap_or_default())
 }
 
 /// What a grant's life hangs on: a session, a time of its own, or `None` if the request has neither.

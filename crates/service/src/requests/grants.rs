@@ -5,15 +5,16 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_api::{
     BadReason, CheckAnswer, CheckRequest, Code, ConvertRequest, Grant, HandOverRequest, LostName,
-    Many, ManyResult, Mode, ReleaseRequest, Released, RenewRequest, Renewed,
+    Many, ManyResult, Mode, ReleaseRequest, ReleaseWithDelayRequest, Released, RenewRequest,
+    Renewed,
 };
 use tenure_core::{
-    Answer, Cancel, Command, Convert, HandOver, Lease, LeaseRecord, LockName, Refusal, Release,
-    Renew, SessionHandle, Target, Token, limits, marks,
+    Answer, Attributes, Cancel, Command, Convert, HandOver, Lease, LeaseRecord, LockName, Refusal,
+    Release, Renew, SessionHandle, Target, Token, limits, marks,
 };
 
 use super::acquire::claim_of_mode;
-use super::fields::{HOLD_MAX, at_most, life, request_name, ttl};
+use super::fields::{HOLD_MAX, at_most, delay, life, request_name, ttl};
 use super::queue::{AcquireOutcome, Hold};
 use crate::error::code_of;
 use crate::host::CountedEvent;
@@ -123,6 +124,28 @@ impl Service {
             };
             let target = Target::Lease(lease.hash());
             self.release_target(identity, &request, Some(lock), target).await.map(Released::from)
+        })
+    }
+
+    /// Releases the grant of a lease on `lock`, which the key covers, and keeps its locks unavailable until a date.
+    pub fn release_with_delay<'a>(
+        &'a self,
+        identity: &'a Identity,
+        lock: LockName,
+        request: ReleaseWithDelayRequest,
+    ) -> BoxFuture<'a, Result<Released, Error>> {
+        Box::pin(async move {
+            let opens_at = Some(self.date().after(delay("delay", Some(request.delay), identity)?));
+            let attributes = Attributes { opens_at, ..Attributes::default() };
+            let (caller, name, target) =
+                (identity.caller(), Some(lock), Target::Lease(request.lease.hash()));
+            let renew =
+                Renew { caller, name: name.clone(), target, ttl: None, note: None, attributes };
+            // It is refused if the grant has ended. The release then tells a repetition from a loss.
+            self.execute(Command::Renew(Box::new(renew))).await?;
+            self.release_target(identity, &ReleaseRequest::default(), name, target)
+                .await
+                .map(Released::from)
         })
     }
 

@@ -19,7 +19,9 @@ impl Draw<'_> {
             Some(RunEnd::Stopped) => Some(text.stopped("lock lost")),
             Some(RunEnd::Finished) | None => self.one_in(3).then_some(text),
         };
-        let attributes = Attributes { outcome, ..self.attributes_of_ttl(ttl) };
+        let opens_at =
+            self.one_in(3).then(|| self.generator.wall.after(self.seconds(&[1, 12, 80])));
+        let attributes = Attributes { outcome, opens_at, ..self.attributes_of_ttl(ttl) };
         Renew { caller: self.caller(), name, target, ttl, note, attributes }
     }
 
@@ -147,6 +149,7 @@ impl Draw<'_> {
                 .then(|| job::Place { group: self.group(), is_standby: self.one_in(2) }),
             counts_if_cancelled: self.one_in(2),
             is_of_once: self.one_in(2),
+            opens_at: self.one_in(4).then(|| WallTime(self.number(&[0]))),
             unknown: Sections::default(),
         }
     }

@@ -40,7 +40,7 @@ impl Naive {
                 if request.start.is_some() { self.repeat_start(id, &answer)? } else { answer };
             return Ok((Some(id), answer));
         }
-        let (body, mut request) = (body_of(request), request.clone());
+        let (original, body, mut request) = (request, body_of(request), request.clone());
         for want in &mut request.wants {
             if want.claim == Claim::Exclusive && self.resized(&want.name) == Some(1) {
                 want.claim = Claim::Permits { permits: Permits::ONE, weight: Weight::ONE };
@@ -58,6 +58,9 @@ impl Naive {
         }
         self.check_kinds(&request)?;
         let free = request.wants.iter().all(|want| self.is_available(&want.name, want.claim, None));
+        if request.wants.iter().any(|want| self.end_overdue_delay(&want.name)) {
+            return self.acquire_under(original, parent);
+        }
         self.check_unused(request.lease.hash())?;
         self.check_quota(&request.caller, request.wants.len(), free || place.is_some())?;
         if let Some(start) = self.start_of(&request) {

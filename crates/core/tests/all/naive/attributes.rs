@@ -57,6 +57,7 @@ impl Naive {
 /// Adds what a command brings. The random commands of a holder bring no other attributes.
 pub(super) fn add(stored: &mut Attributes, given: &Attributes) {
     stored.outcome = given.outcome.or(stored.outcome);
+    stored.opens_at = given.opens_at.or(stored.opens_at);
     stored.has_no_ttl |= given.has_no_ttl;
     stored.redis_value = given.redis_value.clone().or(stored.redis_value.take());
     stored.redis_details = given.redis_details.clone().or(stored.redis_details.take());

@@ -31,18 +31,34 @@ impl Naive {
             _ => Action::Released,
         };
         self.report_by(id, name, action, by.clone(), reason);
-        self.add_to_history(id, name, ended, by);
         let (now, ticket) = (self.now, self.ticket(id));
         let mut opens = granted + ticket.at_least;
         if matches!(ended, Ended::Expired | Ended::SessionEnded) {
             opens = opens.max(now + ticket.lock_delay);
         }
+        match ticket.attributes.opens_at.map(|date| now + date.since(self.date)) {
+            Some(at) if ended == Ended::Released && at >= opens.max(self.opens(name)) => opens = at,
+            _ => self.ticket_mut(id).attributes.opens_at = None,
+        }
+        self.add_to_history(id, name, ended, by);
         let lock =
             self.locks.iter_mut().find(|lock| lock.name == *name).expect("a held lock is known");
         if opens > now && opens > lock.opens {
             lock.opens = opens;
             lock.opening = true;
         }
+    }
+
+    pub(super) fn end_overdue_delay(&mut self, name: &LockName) -> bool {
+        let (now, date) = (self.now, self.date);
+        let Some(lock) = self.lock_mut(name).filter(|lock| lock.opens > now) else { return false };
+        let last = lock.history.last().filter(|(_, it)| it.ended == Ended::Released);
+        if last.and_then(|(_, it)| it.attributes.opens_at).is_none_or(|at| at > date) {
+            return false;
+        }
+        (lock.opens, lock.opening) = (now, false);
+        self.grant_waiters(std::slice::from_ref(name));
+        true
     }
 
     pub(super) fn end_upgrade(&mut self, id: TicketId, name: &LockName, ended: Ended) {

@@ -221,6 +221,22 @@ async fn late_copy_of_a_downgrade_does_not_undo_an_upgrade() {
 }
 
 #[tokio::test]
+async fn release_with_delay_keeps_the_lock_unavailable_without_a_holder() {
+    let api = Api::start().await;
+    let lease = &api.post("/v1/locks/a/acquire", json!({"ttl": 60})).await.json["lease"];
+    let release = |delay: u32| {
+        api.post("/v1/locks/a/release_with_delay", json!({"lease": lease, "delay": delay}))
+    };
+    let long = release(400 * 86_400).await.json;
+    assert_eq!((&long["limit"], &long["max"]), (&json!("delay_ms"), &json!(366 * 86_400_000_u64)));
+    // A repetition changes nothing.
+    assert_eq!([release(900).await.status, release(5_000).await.status], [200; 2]);
+    let refused = api.post("/v1/locks/a/acquire", json!({})).await.json;
+    assert!((600.0..=901.0).contains(&refused["opens_in"].as_f64().unwrap()), "{refused}");
+    assert_eq!(refused["holders"], json!([]));
+}
+
+#[tokio::test]
 async fn a_hand_over_returns_a_new_lease_and_a_higher_token() {
     let api = Api::start().await;
     let first = api.post("/v1/locks/a/acquire", json!({"ttl": 60})).await.json;
