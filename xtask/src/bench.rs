@@ -28,7 +28,11 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
             servers::install_named(&["postgres"])?;
             (&[], CLIENT_TOOLS)
         }
-        Some("--cycles") => (&[], &[]),
+        Some("--cycles") if arguments.contains(&"--two-keys") => {
+            servers::install_named(&["postgres"])?;
+            (&[], &[])
+        }
+        Some("--cycles" | "--restarts") => (&[], &[]),
         Some("--costs") => return measure_costs(root, arguments),
         Some("--counts") => {
             count_allocations(root)?;

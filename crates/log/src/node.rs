@@ -25,6 +25,7 @@ use crate::cluster::context::LEADER_TIMEOUT;
 use crate::cluster::handle::ClusterHandle;
 use crate::disk::{Directory, Disk};
 use crate::error::OpenError;
+use crate::fault::Fault;
 use crate::feed::Feed;
 use crate::metrics::Metrics;
 use crate::monitor::Monitor;
@@ -84,12 +85,14 @@ struct NodeParts {
 impl Node {
     /// Starts a node.
     pub(crate) async fn start(options: Options) -> Result<Self, OpenError> {
-        match options.storage.clone() {
-            Storage::Memory => Self::run(in_memory(options)?).await,
+        let start_fault = options.start_fault.clone();
+        let node = match options.storage.clone() {
+            Storage::Memory => Self::run(in_memory(options)?).await?,
             Storage::Disk(dir) => {
-                open_progress::log_progress(&dir.clone(), Self::read(dir, options)).await
+                open_progress::log_progress(&dir.clone(), Self::read(dir, options)).await?
             }
-        }
+        };
+        node.until_open(&start_fault).await
     }
 
     async fn read(dir: PathBuf, options: Options) -> Result<Self, OpenError> {
@@ -108,8 +111,9 @@ impl Node {
         segment_bytes: u64,
         options: Options,
     ) -> Result<Self, OpenError> {
+        let start_fault = options.start_fault.clone();
         let parts = move || on_disk(disk, "disk".into(), segment_bytes, 0, options);
-        Self::run(open_blocking(parts).await?).await
+        Self::run(open_blocking(parts).await?).await?.until_open(&start_fault).await
     }
 
     async fn run(parts: NodeParts) -> Result<Self, OpenError> {
@@ -130,19 +134,21 @@ impl Node {
         let threads = Mutex::new(threads);
         let node = Node { state_machine, monitor, cluster, versions, stopping, ended, threads };
         match start.await {
-            Ok(Ok(())) => {}
-            Ok(Err(error)) => return Err(error),
-            Err(_) => return Err(failed("start", io::Error::other("its thread ended"))),
+            Ok(started) => started.map(|()| node),
+            Err(_) => Err(failed("start", io::Error::other("its thread ended"))),
         }
-        let mut status = node.monitor.health.watch();
+    }
+
+    async fn until_open(self, fault: &watch::Sender<Option<Fault>>) -> Result<Self, OpenError> {
+        let mut status = self.monitor.health.watch();
         let ready = status.wait_for(|status| status.ready);
-        if node.cluster.is_some() {
-            clustered::until_ready(ready, &node).await?;
+        if self.cluster.is_some() {
+            clustered::until_ready(ready, &self, fault).await?;
         } else {
             // The node also opens with a slow or full disk: its status shows that.
             drop(timeout(FIRST_WRITE_TIMEOUT, ready).await);
         }
-        Ok(node)
+        Ok(self)
     }
 
     /// Resolves when the node has ended, by itself or after a stop.

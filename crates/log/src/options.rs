@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{Change, FormatVersion};
+use tokio::sync::watch;
 
 use crate::cluster::config::Cluster;
+use crate::fault::Fault;
 use crate::versions::Program;
 
 /// Called with the changes of each batch, in commit order, right after it was applied, but not for changes that are
@@ -29,6 +31,8 @@ pub struct Options {
     pub observer: Option<Observer>,
     /// The cluster that the node belongs to. Needs a log on disk.
     pub cluster: Option<Cluster>,
+    /// Gets the reason while the opening of a cluster node waits for other nodes.
+    pub start_fault: watch::Sender<Option<Fault>>,
     /// What the node reports of its program.
     pub program: Program,
     /// The highest format version to which the log rises. The default is the highest that all nodes know.
@@ -63,6 +67,7 @@ impl Options {
             changes_max: 1_000_000,
             observer: None,
             cluster: None,
+            start_fault: watch::Sender::default(),
             program: Program::default(),
             format_version: None,
         }

@@ -80,14 +80,17 @@ impl Proposer {
     /// Raises the log of a single node to this format version, and proposes entries until the node stops or openraft ends.
     pub(crate) async fn run(mut self, format: FormatVersion) {
         if self.serve(format).await == Err(RaftStopped) {
-            self.report_stopped();
+            self.report_stopped().await;
         }
     }
 
-    fn report_stopped(&self) {
+    async fn report_stopped(&self) {
         if !self.monitor.is_stopping() {
+            // openraft's own log is off. After its end, each call returns the reason.
+            let error = self.raft.with_raft_state(|_| ()).await.err().map(|it| it.to_string());
             tracing::error!(
                 event = "log_ended",
+                error,
                 "unexpectedly: this node does not serve clients any more"
             );
         }

@@ -146,7 +146,7 @@ fn grows_state(command: &Command) -> bool {
 pub(crate) struct Health {
     flags: Mutex<HealthFlags>,
     /// The cause of [`HealthFlags::no_quorum`].
-    cluster_fault: Mutex<Option<Fault>>,
+    cluster_fault: watch::Sender<Option<Fault>>,
     status: watch::Sender<NodeStatus>,
     metrics: Arc<Metrics>,
 }
@@ -168,7 +168,7 @@ impl Health {
             last_sync: None,
         };
         let flags = HealthFlags { starting: true, ..HealthFlags::default() };
-        let (flags, cluster_fault) = (Mutex::new(flags), Mutex::default());
+        let (flags, cluster_fault) = (Mutex::new(flags), watch::Sender::default());
         Health { flags, cluster_fault, status: watch::Sender::new(status), metrics }
     }
 
@@ -200,14 +200,21 @@ impl Health {
 
     /// Records why a cluster node cannot serve, or that it can.
     pub(crate) fn set_cluster_fault(&self, fault: Option<Fault>) {
-        let before = std::mem::replace(&mut *self.cluster_fault.lock(), fault.clone());
+        let is_new = self
+            .cluster_fault
+            .send_if_modified(|known| std::mem::replace(known, fault.clone()) != fault);
         self.change(|flags| flags.no_quorum = fault.is_some());
         // A node that starts logs what it waits for.
-        if let Some(why) = fault.filter(|fault| Some(fault) != before.as_ref())
+        if let Some(why) = fault.filter(|_| is_new)
             && !self.flags().starting
         {
             tracing::warn!(event = "node_not_ready", %why);
         }
+    }
+
+    /// Follows that reason, also while the node starts.
+    pub(crate) fn cluster_faults(&self) -> watch::Receiver<Option<Fault>> {
+        self.cluster_fault.subscribe()
     }
 
     /// Records how many entries the other nodes lack.
@@ -255,7 +262,7 @@ impl Health {
         // A disk that hangs blocks the task that watches the cluster, whose last finding is then outdated.
         let fault = match self.flags().stalled {
             true => Some(Fault::Disk),
-            false => self.cluster_fault.lock().clone(),
+            false => self.cluster_fault.borrow().clone(),
         };
         NodeStatus {
             fault: fault.filter(|_| status.reason == Some(Unready::NoQuorum)),

@@ -32,7 +32,7 @@ pub(crate) fn read_state(dir: &Path) -> Result<Machine, OpenError> {
     let covered = found.newest.and_then(|snapshot| snapshot.meta.last);
     let entries = covered.map_or(0, |last| last.index + 1)..log.index.range().end;
     let mut machine = state.machine;
-    let reader = EntryReader { disk: directory, identity, index: Arc::new(log.index.into()) };
+    let reader = EntryReader::new(directory, identity, Arc::new(log.index.into()));
     let replayed = reader.read(entries, |entry| {
         apply_entry(&mut machine, &from_stored_entry(entry)?);
         Ok(())

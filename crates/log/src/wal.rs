@@ -154,7 +154,7 @@ impl Wal {
 
     /// Reads the entries that are on disk, also while others are written.
     pub(crate) fn reader(&self) -> EntryReader {
-        EntryReader { disk: self.disk.clone(), identity: self.identity, index: self.index.clone() }
+        EntryReader::new(self.disk.clone(), self.identity, self.index.clone())
     }
 
     /// Sets the last committed entry. It is written with the next frame.

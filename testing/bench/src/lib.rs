@@ -18,6 +18,7 @@ mod library;
 mod markdown;
 pub mod page;
 mod peers;
+pub mod restarts;
 mod servers;
 mod setting;
 pub mod versus;

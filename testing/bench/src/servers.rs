@@ -69,9 +69,10 @@ pub(crate) async fn start_with_redis_port(
 /// Starts the nodes of a cluster, in the order of their ids.
 pub(crate) fn start_cluster(
     program: &Path,
+    count: usize,
     network: &mut Network,
 ) -> Result<(Vec<OwnServer>, Vec<Tenure>), BenchError> {
-    let nodes = (0..MEMBERS).map(|_| OwnServer::new(program, CONFIG));
+    let nodes = (0..count).map(|_| OwnServer::new(program, CONFIG));
     let mut nodes = nodes.collect::<Result<Vec<_>, _>>()?;
     form_cluster(nodes.iter_mut().map(|node| &mut node.server), |node| network.route(node))
         .and_then(|()| nodes.iter_mut().try_for_each(OwnServer::spawn))
@@ -92,7 +93,7 @@ pub(crate) async fn start_redis_ports(
     let nodes = (0..MEMBERS).map(|_| OwnServer::new(program, CONFIG));
     let (mut nodes, mut ports) = (nodes.collect::<Result<Vec<_>, _>>()?, Vec::new());
     if url.is_none() {
-        form_cluster(nodes.iter_mut().map(|node| &mut node.server), Ok)
+        form_cluster(nodes.iter_mut().map(|node| &mut node.server), std::convert::identity)
             .map_err(BenchError::io(STARTING))?;
     }
     for node in &mut nodes {

@@ -160,6 +160,9 @@ fn leader_with_a_corrupt_log_exits_and_is_replaced() {
     damage(&nodes[leader].file("data"), &[b'x'; 1_000]);
     nodes[away].start_again();
     assert_eq!(nodes[leader].wait(), Some(69));
+    let log = nodes[leader].log();
+    let line = log.lines().find(|line| line.contains("log_ended")).unwrap();
+    assert!(line.contains(".seg at byte") && line.contains("checksum"), "{line}");
     nodes[away].stdout_of(&["lock", "deploy", "--", "true"]);
 }
 
@@ -395,6 +398,25 @@ fn lost_majority_is_reported_with_the_missing_nodes() {
             assert_eq!(done.stdout.matches("follower").count(), 1, "{}", done.stdout);
         }
     }
+    let node = &mut nodes[1];
+    node.kill();
+    node.start_without_waiting();
+    eventually("a restart does not hide it", || {
+        run(&mut node.tenure(["health"])).stderr.contains(missing)
+    });
+    let status = run(&mut node.tenure([
+        "cluster",
+        "status",
+        "--url",
+        node.own_url(),
+        "--connect-timeout",
+        "2s",
+    ]));
+    assert!(
+        status.stderr.contains(missing) && !status.stderr.contains("cluster add"),
+        "{}",
+        status.stderr
+    );
 }
 
 #[test]

@@ -205,6 +205,10 @@ impl Server {
         kill(self.process.process_id(), signal);
     }
 
+    pub(crate) fn log(&self) -> String {
+        self.process.log_tail()
+    }
+
     pub(crate) fn file(&self, name: &str) -> PathBuf {
         self.home.path().join(name)
     }

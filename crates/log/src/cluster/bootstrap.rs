@@ -16,6 +16,7 @@ use crate::wal::record::{FIRST_NODE, Member};
 /// Makes the node a member, and lets it serve clients whenever it is up to date and not on standby.
 pub(super) async fn run(context: Arc<ClusterContext>) {
     let context = &*context;
+    warn_of_ignored_addresses(context);
     let taking_part = async {
         found_or_join(context).await;
         discovery::ask_peers(context).await;
@@ -26,6 +27,17 @@ pub(super) async fn run(context: Arc<ClusterContext>) {
         discovery::listen(&context.membership),
         discovery::call_first_node(context)
     );
+}
+
+fn warn_of_ignored_addresses(context: &ClusterContext) {
+    let members = context.membership.members();
+    // A node without other members takes its address from `peers`.
+    for (peer, Member { peer: stored, .. }) in members.iter().filter(|_| members.len() > 1) {
+        if let Some(configured) = context.membership.peers.get(peer).filter(|it| *it != stored) {
+            let advice = "the stored address counts: to move a node, remove it from the cluster and add it again";
+            tracing::warn!(event = "peer_address_ignored", peer, configured, stored, advice);
+        }
+    }
 }
 
 /// Returns once the node has a list of members.

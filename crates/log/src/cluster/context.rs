@@ -59,8 +59,6 @@ pub(crate) struct ClusterContext {
     pub(super) leader_committed: AtomicU64,
     /// When this node last voted for another one.
     pub(super) voted_at: Mutex<Option<Instant>>,
-    /// Whether this node leads and is transferring its leadership.
-    pub(super) is_transferring: AtomicBool,
     is_heartbeat_paused: AtomicBool,
     is_stop_announced: AtomicBool,
     /// Held during a change of the members, so that there is one at a time.
@@ -89,7 +87,6 @@ impl ClusterContext {
             last_leader_contact,
             leader_committed: AtomicU64::new(0),
             voted_at: Mutex::default(),
-            is_transferring: AtomicBool::new(false),
             is_heartbeat_paused: AtomicBool::new(false),
             is_stop_announced: AtomicBool::new(false),
             changing,
@@ -191,11 +188,10 @@ impl ClusterContext {
         voters.filter(|voter| *voter != self.membership.node).collect()
     }
 
-    /// Sends heartbeats only while this leader should keep leading: not while it transfers leadership, nor without a
-    /// majority. Nodes that receive heartbeats do not vote for another candidate, and may be needed for its majority.
+    /// Sends no heartbeats without a majority. Nodes that receive heartbeats do not vote for another candidate, and may be
+    /// needed for its majority.
     pub(super) fn update_heartbeats(&self) {
-        let is_heartbeat_paused =
-            self.is_transferring.load(Ordering::Acquire) || self.has_lost_quorum();
+        let is_heartbeat_paused = self.has_lost_quorum();
         self.is_heartbeat_paused.store(is_heartbeat_paused, Ordering::Release);
         self.raft.runtime_config().heartbeat(!is_heartbeat_paused);
     }

@@ -1,24 +1,28 @@
-//! Leadership transfer: the leader gives up only when its successor can take over at once, and continues if it does
-//! not.
+//! Leadership transfer. The successor gets openraft's request, and the other nodes then vote for it at once.
+//!
+//! The leader does not start openraft's own part, after which it could not continue if the successor failed.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
+
+use openraft::raft::TransferLeaderRequest;
 
 use super::change::{ChangeError, ChangeResult};
 use super::context::ClusterContext;
 use super::message::Request;
 use super::peer_connection::PeerConnection;
+use crate::raft::types::{ballot, log_id, vote};
 use crate::runtime::{sleep, timeout};
+use crate::wal::record::{Ballot, EntryId};
 
 /// How long a leader waits for its successor to be ready. It accepts commands meanwhile.
 const SUCCESSOR_READY_MAX: Duration = Duration::from_secs(5);
 /// How long a leader then waits for the successor to take over. It accepts no commands meanwhile.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(3);
-/// Pause between two checks, and after the first request to the successor.
-const TRANSFER_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// Pause between two checks.
+const TRANSFER_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 impl ClusterContext {
-    /// Pauses the heartbeats and has the successor start an election that only it can win.
+    /// Has the successor start an election that only it can win.
     pub(super) async fn transfer_leadership(&self, to: Option<u64>) -> ChangeResult {
         let successor = self.successor(to)?;
         let Some(connection) = self.connection(successor) else {
@@ -53,16 +57,22 @@ impl ClusterContext {
         if self.membership.leading_term().is_none() {
             return;
         }
-        self.is_transferring.store(true, Ordering::Release);
-        self.update_heartbeats();
-        let own_id = Some(self.membership.node);
-        let mut pause = TRANSFER_CHECK_INTERVAL;
-        while [None, own_id].contains(&self.membership.leadership().leader) {
-            // Whether the request arrived shows in what happens next. Each request restarts the election, so the
-            // successor gets more time after each.
-            let _ = connection.call::<()>(&Request::TriggerElection).await;
-            sleep(pause).await;
-            pause *= 2;
+        let from = Some(self.raft_metrics(|metrics| ballot(&metrics.vote)));
+        // Whether the request arrived shows in what happens next.
+        let _ = connection.call::<()>(&Request::TransferLeadership { from, last: None }).await;
+        while [None, Some(self.membership.node)].contains(&self.membership.leadership().leader) {
+            sleep(TRANSFER_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Starts an election if this node still follows that leader.
+    pub(super) async fn take_over(&self, from: Option<Ballot>, last: Option<EntryId>) {
+        let from = from.unwrap_or_else(|| self.raft_metrics(|metrics| ballot(&metrics.vote)));
+        if from.committed && from.node != self.membership.node && self.may_lead() {
+            let request =
+                TransferLeaderRequest::new(vote(from), self.membership.node, last.map(log_id));
+            // After a refusal the leader continues. If openraft has ended, the proposer notices.
+            drop(self.raft.handle_transfer_leader(request).await);
         }
     }
 
@@ -85,9 +95,15 @@ impl ClusterContext {
             None => {
                 let matched =
                     self.raft_metrics(|metrics| metrics.replication.clone()).unwrap_or_default();
-                let best = voters
-                    .into_iter()
-                    .max_by_key(|voter| (self.is_responsive(*voter), matched.get(voter).copied()));
+                // An earlier program would need an ordinary election.
+                let best = voters.into_iter().max_by_key(|voter| {
+                    (
+                        self.is_responsive(*voter),
+                        self.is_nearly_current(*voter),
+                        self.versions().format_max_of(*voter),
+                        matched.get(voter).copied(),
+                    )
+                });
                 best.ok_or_else(|| ChangeError::Refused("there is no other node".to_owned()))
             }
         }
@@ -108,8 +124,6 @@ impl<'a> TransferGuard<'a> {
 
 impl Drop for TransferGuard<'_> {
     fn drop(&mut self) {
-        self.0.is_transferring.store(false, Ordering::Release);
-        self.0.update_heartbeats();
         if let Some(term) = self.0.membership.leading_term() {
             self.0.inbox.open(term);
         }

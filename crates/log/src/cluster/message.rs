@@ -22,6 +22,9 @@ pub(crate) enum Request<'a> {
         vote: Ballot,
         /// The last entry of the candidate's log.
         last: Option<EntryId>,
+        /// The leader that has chosen it as its successor. Earlier programs end the request before this, and ignore it.
+        #[serde(deserialize_with = "default_if_missing")]
+        transfer_from: Option<Ballot>,
     },
     /// A chunk of a snapshot: [`SnapshotReply`].
     InstallSnapshot(#[serde(borrow)] SnapshotChunk<'a>),
@@ -30,8 +33,16 @@ pub(crate) enum Request<'a> {
     /// The entry that a node must have applied before it can serve a linearizable read: an optional [`ReadIndexReply`].
     /// `None` if the receiver does not lead.
     ReadIndex,
-    /// The leader tells its chosen successor to start an election (Raft's *TimeoutNow*): `()`.
-    TriggerElection,
+    /// The leader tells its chosen successor to start an election (Raft's *TimeoutNow*): `()`. Earlier programs send no
+    /// fields, and start an ordinary election.
+    TransferLeadership {
+        /// The leader and its term.
+        #[serde(deserialize_with = "default_if_missing")]
+        from: Option<Ballot>,
+        /// An entry that the successor must wait for.
+        #[serde(deserialize_with = "default_if_missing")]
+        last: Option<EntryId>,
+    },
     /// The state of the cluster: [`Report`](super::report::Report).
     Report,
     /// A change of the cluster, for the leader: [`ChangeResult`](super::change::ChangeResult).
@@ -178,6 +189,18 @@ mod tests {
         let new = to_stdvec(&PingReply { keeps_order: true, ..read }).unwrap();
         assert_eq!(from_bytes(&new), Ok(earlier));
         assert!(from_bytes::<PingReply>(&new).unwrap().keeps_order);
+    }
+
+    #[test]
+    fn vote_and_transfer_of_an_earlier_program_are_understood() {
+        assert!(matches!(
+            from_bytes(&[1, 7, 2, 0, 0]),
+            Ok(Request::Vote { transfer_from: None, .. })
+        ));
+        assert!(matches!(
+            from_bytes(&[5]),
+            Ok(Request::TransferLeadership { from: None, last: None })
+        ));
     }
 
     #[test]

@@ -58,8 +58,12 @@ impl ClusterContext {
         self.membership.leading_term().is_none()
             && self.is_leader_missing()
             && !self.has_just_voted()
-            && self.rollback_detector().can_vote()
-            && self.membership.standing().is_electable()
+            && self.may_lead()
+    }
+
+    /// openraft knows nothing of these conditions.
+    pub(super) fn may_lead(&self) -> bool {
+        self.rollback_detector().can_vote() && self.membership.standing().is_electable()
     }
 
     /// Whether another node may be winning an election now, with this node's vote.

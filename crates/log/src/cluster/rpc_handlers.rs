@@ -1,6 +1,5 @@
 //! Handles the requests of other nodes.
 
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::Snapshot;
@@ -32,7 +31,9 @@ impl ClusterContext {
             .inspect_err(|error| tracing::error!(event = "peer_not_understood", %error));
         match request.ok()? {
             Request::Append(append) => encode_reply(call, &self.append(append).await?),
-            Request::Vote { vote, last } => encode_reply(call, &self.vote(vote, last).await?),
+            Request::Vote { vote, last, transfer_from } => {
+                encode_reply(call, &self.vote(vote, last, transfer_from).await?)
+            }
             Request::InstallSnapshot(chunk) => encode_reply(call, &self.install(chunk).await?),
             Request::Forward(batch) => {
                 encode_reply(call, &self.inbox.receive(batch.into_owned()).is_ok())
@@ -42,8 +43,8 @@ impl ClusterContext {
             }
             Request::ReadIndex => encode_reply(call, &self.read_index().await),
             Request::PreVote { last } => encode_reply(call, &self.would_vote(last)),
-            Request::TriggerElection => {
-                encode_reply(call, &self.raft.trigger().elect(false).await.ok()?)
+            Request::TransferLeadership { from, last } => {
+                encode_reply(call, &self.take_over(from, last).await)
             }
             Request::Report => encode_reply(call, &self.report()),
             Request::ClusterChange(change) => {
@@ -85,7 +86,12 @@ impl ClusterContext {
         Some(appended)
     }
 
-    async fn vote(&self, candidate: Ballot, last: Option<EntryId>) -> Option<VoteReply> {
+    async fn vote(
+        &self,
+        candidate: Ballot,
+        last: Option<EntryId>,
+        transfer_from: Option<Ballot>,
+    ) -> Option<VoteReply> {
         if !self.rollback_detector().can_vote_for(last) {
             return None;
         }
@@ -94,11 +100,7 @@ impl ClusterContext {
             false => last,
         };
         let mut request = VoteRequest::new(vote(candidate), last.map(log_id));
-        if self.is_transferring.load(Ordering::Acquire) && self.membership.leading_term().is_some()
-        {
-            // Otherwise a leader with a majority votes for no other node.
-            request.leadership_transfer_from = Some(self.raft_metrics(|metrics| metrics.vote));
-        }
+        request.leadership_transfer_from = transfer_from.map(vote);
         let reply = self.raft.vote(request).await.ok()?;
         if reply.vote_granted {
             *self.voted_at.lock() = Some(Instant::now());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use super::{Node, NodeParts, close, start_raft};
 use crate::cluster::context::ClusterContext;
@@ -15,6 +15,7 @@ use crate::cluster::membership::MembershipView;
 use crate::cluster::peer_connection::PeerConnections;
 use crate::cluster::tasks;
 use crate::error::OpenError;
+use crate::fault::Fault;
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::proposer::Proposer;
 use crate::raft::network::Network;
@@ -27,16 +28,22 @@ const LOG_INTERVAL: Duration = Duration::from_secs(5);
 pub(super) async fn until_ready<T>(
     ready: impl Future<Output = T>,
     node: &Node,
+    fault: &watch::Sender<Option<Fault>>,
 ) -> Result<(), OpenError> {
-    let mut ready = pin!(ready);
+    let (mut ready, mut faults) = (pin!(ready), node.monitor.health.cluster_faults());
     loop {
         tokio::select! {
             biased;
             _ = &mut ready => break,
             () = node.ended() => break,
             () = node.versions.found_too_old() => break,
-            () = sleep(LOG_INTERVAL) => tracing::info!(event = "majority_awaited"),
+            _ = faults.changed() => {}
+            () = sleep(LOG_INTERVAL) => {}
         }
+        // A new node is no member either, but waits to be added.
+        let found = faults.borrow_and_update().clone().filter(|it| *it != Fault::Removed);
+        tracing::info!(event = "majority_awaited", why = found.as_ref().map(Fault::to_string));
+        fault.send_replace(found);
     }
     let Some(found) = node.versions.unknown_format() else { return Ok(()) };
     node.stop().await;

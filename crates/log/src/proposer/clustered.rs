@@ -27,7 +27,7 @@ impl Proposer {
     /// Proposes entries whenever this node leads, until openraft ends.
     pub(crate) async fn run_clustered(mut self, context: Arc<ClusterContext>) {
         while self.serve_clustered(&context).await.is_ok() {}
-        self.report_stopped();
+        self.report_stopped().await;
     }
 
     async fn serve_clustered(&mut self, context: &ClusterContext) -> Result<(), RaftStopped> {

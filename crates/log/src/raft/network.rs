@@ -124,7 +124,8 @@ impl NetVote<Types> for PeerClient {
         _: RPCOption,
     ) -> RpcResult<VoteResponse<Types>> {
         let last = request.last_log_id.map(entry_id);
-        let call = Request::Vote { vote: ballot(&request.vote), last };
+        let transfer_from = request.leadership_transfer_from.as_ref().map(ballot);
+        let call = Request::Vote { vote: ballot(&request.vote), last, transfer_from };
         let reply = timeout(VOTE_TIMEOUT, self.open_connection()?.call(&call)).await;
         let voted: VoteReply = reply.map_err(unreachable)?.map_err(unreachable)?;
         Ok(VoteResponse::new(vote(voted.vote), voted.last.map(log_id), voted.granted))
@@ -132,13 +133,19 @@ impl NetVote<Types> for PeerClient {
 }
 
 impl NetTransferLeader<Types> for PeerClient {
-    /// openraft calls this when the leader has been removed. The election would bypass the checks of `cluster/pre_vote.rs`.
+    /// openraft calls this for each voter when the leader has been removed. The others learn of it from the successor.
     async fn transfer_leader(
         &mut self,
-        _: TransferLeaderRequest<Types>,
+        request: TransferLeaderRequest<Types>,
         _: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<Types>> {
-        Err(Unreachable::from_string("the other nodes start their election themselves").into())
+        if *request.to_node_id() == self.peer {
+            let (from, last) =
+                (Some(ballot(request.from_leader())), request.last_log_id().copied().map(entry_id));
+            let call = Request::TransferLeadership { from, last };
+            self.open_connection()?.call::<()>(&call).await.map_err(unreachable)?;
+        }
+        Ok(Ok(()))
     }
 }
 

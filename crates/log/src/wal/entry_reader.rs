@@ -1,10 +1,11 @@
 //! Reads entries from the segments, and changes no file.
 
+use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use parking_lot::RwLock;
+use parking_lot::{Mutex, RwLock};
 
 use super::frame::{FRAME_HEADER_BYTES, frame_at};
 use super::index::{Index, Slot};
@@ -12,14 +13,32 @@ use super::record::{self, Step};
 use super::segment::{Identity, segment_name};
 use crate::disk::{Disk, DiskFile};
 
+/// One for each peer that catches up, and for the state machine and a snapshot.
+const OPEN_FRAMES_MAX: usize = 6;
+
 /// The segments of a log, and where their entries are.
 pub(crate) struct EntryReader {
-    pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) identity: Identity,
-    pub(crate) index: Arc<RwLock<Index>>,
+    disk: Arc<dyn Disk>,
+    identity: Identity,
+    index: Arc<RwLock<Index>>,
+    /// The frames in which the latest reads have ended. Readers take a few entries at a time, and a frame can have thousands.
+    open_frames: Mutex<VecDeque<CheckedFrame>>,
 }
 
+struct CheckedFrame {
+    /// Its segment and offset. No other frame is ever written there.
+    place: (u64, u32),
+    /// Each is encoded by itself.
+    entries: Vec<Vec<u8>>,
+}
+
+type OpenSegment = Option<(u64, Box<dyn DiskFile>)>;
+
 impl EntryReader {
+    pub(crate) fn new(disk: Arc<dyn Disk>, identity: Identity, index: Arc<RwLock<Index>>) -> Self {
+        EntryReader { disk, identity, index, open_frames: Mutex::default() }
+    }
+
     /// The range of entries that the log has.
     pub(crate) fn entries(&self) -> Range<u64> {
         self.index.read().range()
@@ -31,40 +50,50 @@ impl EntryReader {
         range: Range<u64>,
         mut each: impl FnMut(&record::Entry<'_>) -> Result<(), String>,
     ) -> io::Result<()> {
-        let mut frame: Option<(Slot, Vec<u8>)> = None;
-        let mut file: Option<(u64, Box<dyn DiskFile>)> = None;
+        let (mut open, mut file) = (None::<CheckedFrame>, None);
         // Held throughout, so that no purge frees the segments.
         let slots = self.index.read();
         for index in range {
             let Some(slot) = slots.slot(index) else { break };
-            let known = frame
-                .take()
-                .filter(|(at, _)| (at.segment, at.offset) == (slot.segment, slot.offset));
-            let bytes = match known {
-                Some((_, bytes)) => bytes,
-                None => self.read_frame(slot, &mut file)?,
+            let frame = match open.take().filter(|frame| frame.has(slot)) {
+                Some(frame) => frame,
+                None => self.checked_frame(slot, &mut file).map_err(|error| at(slot, &error))?,
             };
-            let found = frame_at(&bytes, 0, self.identity.salt(slot.segment))
-                .ok_or_else(|| unreadable("its checksum is wrong"))?;
-            let record = record::decode(found.payload).map_err(unreadable)?;
-            let Step::Append(entries) = &record.step else {
-                return Err(unreadable("it has no entries"));
-            };
-            let entry = entries
-                .get(slot.position as usize)
-                .filter(|entry| entry.id.index == index)
-                .ok_or_else(|| unreadable("it has different entries"))?;
-            each(entry).map_err(unreadable)?;
-            frame = Some((slot, bytes));
+            let bytes = frame.entries.get(slot.position as usize);
+            let entry = bytes.and_then(|it| postcard::from_bytes::<record::Entry<'_>>(it).ok());
+            let entry = entry
+                .filter(|it| it.id.index == index)
+                .ok_or_else(|| "it has different entries".to_owned());
+            entry.and_then(|entry| each(&entry)).map_err(|why| at(slot, &unreadable(why)))?;
+            open = Some(frame).filter(|it| slot.position as usize + 1 < it.entries.len());
+        }
+        if let Some(frame) = open {
+            let mut frames = self.open_frames.lock();
+            frames.push_front(frame);
+            frames.truncate(OPEN_FRAMES_MAX);
         }
         Ok(())
     }
 
-    fn read_frame(
-        &self,
-        slot: Slot,
-        file: &mut Option<(u64, Box<dyn DiskFile>)>,
-    ) -> io::Result<Vec<u8>> {
+    fn checked_frame(&self, slot: Slot, file: &mut OpenSegment) -> io::Result<CheckedFrame> {
+        let mut frames = self.open_frames.lock();
+        if let Some(frame) =
+            frames.iter().position(|it| it.has(slot)).and_then(|at| frames.remove(at))
+        {
+            return Ok(frame);
+        }
+        drop(frames);
+        let bytes = self.read_frame(slot, file)?;
+        let found = frame_at(&bytes, 0, self.identity.salt(slot.segment))
+            .ok_or_else(|| unreadable("its checksum is wrong"))?;
+        let Step::Append(entries) = record::decode(found.payload).map_err(unreadable)?.step else {
+            return Err(unreadable("it has no entries"));
+        };
+        let entries = entries.iter().map(|it| postcard::to_stdvec(it).expect("it is plain data"));
+        Ok(CheckedFrame { place: (slot.segment, slot.offset), entries: entries.collect() })
+    }
+
+    fn read_frame(&self, slot: Slot, file: &mut OpenSegment) -> io::Result<Vec<u8>> {
         if file.as_ref().is_none_or(|(number, _)| *number != slot.segment) {
             *file = Some((slot.segment, self.disk.open(&segment_name(slot.segment))?));
         }
@@ -80,6 +109,19 @@ impl EntryReader {
         file.read_at(&mut bytes[FRAME_HEADER_BYTES..], rest)?;
         Ok(bytes)
     }
+}
+
+impl CheckedFrame {
+    fn has(&self, slot: Slot) -> bool {
+        self.place == (slot.segment, slot.offset)
+    }
+}
+
+fn at(slot: Slot, error: &io::Error) -> io::Error {
+    io::Error::new(
+        error.kind(),
+        format!("{} at byte {}: {error}", segment_name(slot.segment), slot.offset),
+    )
 }
 
 fn unreadable(why: impl Into<String>) -> io::Error {

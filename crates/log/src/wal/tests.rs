@@ -108,6 +108,20 @@ fn entries_are_there_after_a_restart() {
 }
 
 #[test]
+fn frame_is_read_once_for_all_its_entries_and_its_damage_names_the_file() {
+    let disk = FaultDisk::default();
+    let (mut wal, _) = open(&disk).unwrap();
+    let entries = (1..=50).map(|index| Entry { id: id(index), payload: Payload::Blank });
+    wal.write(Step::Append(entries.collect())).unwrap();
+    let (reader, file) = (wal.reader(), segments(&disk).remove(0));
+    let read = |index| reader.read(index..index + 1, |_| Ok(()));
+    read(1).unwrap();
+    disk.edit(&file, |bytes| bytes[HEADER_BYTES..].fill(0));
+    (2..=50).try_for_each(read).unwrap();
+    assert!(read(1).unwrap_err().to_string().contains(&file));
+}
+
+#[test]
 fn votes_truncations_and_purges_are_there_after_a_restart() {
     let disk = filled(30);
     let vote = Ballot { term: 3, node: 1, committed: true };

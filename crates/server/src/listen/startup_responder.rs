@@ -14,8 +14,9 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use tenure_core::Unready;
+use tenure_log::Fault;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};
 
@@ -38,6 +39,7 @@ const FIRST_COMMAND_BYTES_MAX: usize = 4096;
 pub(crate) async fn respond_while_starting<T>(
     listeners: &[Listener],
     tls: Option<&Arc<Tls>>,
+    faults: &watch::Receiver<Option<Fault>>,
     starting: impl Future<Output = T>,
 ) -> T {
     let mut starting = pin!(starting);
@@ -45,7 +47,7 @@ pub(crate) async fn respond_while_starting<T>(
         return started;
     }
     let responding = async {
-        join_all(listeners.iter().map(|listener| accept_connections(listener, tls))).await;
+        join_all(listeners.iter().map(|listener| accept_connections(listener, tls, faults))).await;
         pending().await
     };
     tokio::select! {
@@ -55,7 +57,11 @@ pub(crate) async fn respond_while_starting<T>(
     }
 }
 
-async fn accept_connections(listener: &Listener, tls: Option<&Arc<Tls>>) {
+async fn accept_connections(
+    listener: &Listener,
+    tls: Option<&Arc<Tls>>,
+    faults: &watch::Receiver<Option<Fault>>,
+) {
     let mut connections: VecDeque<AbortHandle> = VecDeque::new();
     loop {
         match listener.accept().await {
@@ -67,7 +73,12 @@ async fn accept_connections(listener: &Listener, tls: Option<&Arc<Tls>>) {
                 {
                     oldest.abort();
                 }
-                let serving = serve_incoming(stream, listener.purpose(), tls.cloned());
+                let serving = serve_incoming(
+                    stream,
+                    listener.purpose(),
+                    tls.cloned(),
+                    faults.borrow().clone(),
+                );
                 // On a timeout, no response is lost.
                 let served = async { drop(timeout(CONNECTION_TIMEOUT, serving).await) };
                 connections.push_back(tokio::spawn(served).abort_handle());
@@ -77,7 +88,12 @@ async fn accept_connections(listener: &Listener, tls: Option<&Arc<Tls>>) {
     }
 }
 
-async fn serve_incoming(stream: IncomingStream, purpose: Purpose, tls: Option<Arc<Tls>>) {
+async fn serve_incoming(
+    stream: IncomingStream,
+    purpose: Purpose,
+    tls: Option<Arc<Tls>>,
+    fault: Option<Fault>,
+) {
     let stream: ByteStream = match (stream, tls) {
         (IncomingStream::Unix(stream), _) => Box::new(stream),
         (IncomingStream::Tcp(stream, _), None) => Box::new(stream),
@@ -89,7 +105,7 @@ async fn serve_incoming(stream: IncomingStream, purpose: Purpose, tls: Option<Ar
     match purpose {
         // An error is a lost connection.
         Purpose::Redis => drop(refuse_redis_client(stream).await),
-        Purpose::Public | Purpose::Admin => serve_http(stream).await,
+        Purpose::Public | Purpose::Admin => serve_http(stream, fault).await,
     }
 }
 
@@ -100,11 +116,14 @@ async fn refuse_redis_client(mut stream: ByteStream) -> std::io::Result<()> {
     stream.shutdown().await
 }
 
-async fn serve_http(stream: ByteStream) {
+async fn serve_http(stream: ByteStream, fault: Option<Fault>) {
     let requested = Notify::new();
     let answer = |request: Request<Incoming>| {
         requested.notify_one();
-        async move { Ok::<_, Infallible>(starting_response(request.uri().path())) }
+        std::future::ready(Ok::<_, Infallible>(starting_response(
+            request.uri().path(),
+            fault.as_ref(),
+        )))
     };
     let builder = http_builder();
     let mut connection = pin!(builder.serve_connection(TokioIo::new(stream), service_fn(answer)));
@@ -119,11 +138,15 @@ async fn serve_http(stream: ByteStream) {
     let _ = connection.await;
 }
 
-fn starting_response(path: &str) -> Response<Body> {
+fn starting_response(path: &str, fault: Option<&Fault>) -> Response<Body> {
     if path == scrape::PATH {
         return scrape::while_starting();
     }
-    let mut response = closing_error(&Error::unavailable(Unready::Starting));
+    let mut error = Error::unavailable(Unready::Starting);
+    if let Some(fault) = fault {
+        error.detail = Some(format!("this node has started, and waits for the others ({fault})"));
+    }
+    let mut response = closing_error(&error);
     if path == "/healthz" {
         *response.status_mut() = http::StatusCode::OK;
         *response.body_mut() = Body::from("ok\n");
@@ -148,7 +171,7 @@ mod tests {
     #[tokio::test]
     async fn an_http_2_connection_is_closed_after_its_response() {
         let (mut stream, server) = duplex(1 << 16);
-        tokio::spawn(serve_http(Box::new(server)));
+        tokio::spawn(serve_http(Box::new(server), None));
         stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
         stream.write_all(&[&SETTINGS[..], &REQUEST].concat()).await.unwrap();
         let closed = async {

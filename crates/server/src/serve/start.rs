@@ -9,12 +9,12 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_core::{Answer, Command, KeyRecord, SubmitError, Unready};
 use tenure_database::{Database, Scope};
-use tenure_log::{Cluster, Durability, Log, Observer};
+use tenure_log::{Cluster, Durability, Fault, Log, Observer};
 use tenure_runtime::SystemRuntime;
 use tenure_service::{Backend, IncidentRecorder};
 use tenure_store::StoreUrl;
 use tokio::net::TcpListener;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::audit_log::{self, QUEUE_MAX};
@@ -75,14 +75,14 @@ impl Service {
             let listeners = bind_listeners(&config).await?;
             let zmq_listener = config.zmq.as_ref().map(bind_zmq).transpose()?;
             let peers = config.cluster.as_ref().map(bind_peers).transpose()?;
-            let metrics = Metrics::new();
+            let (metrics, (fault, faults)) = (Metrics::new(), watch::channel(None));
             let opening = async {
-                let (backend, observed) = open(&config, peers.clone(), &metrics).await?;
+                let (backend, observed) = open(&config, peers.clone(), fault, &metrics).await?;
                 let run_time_keys = prepare(&*backend, &config).await?;
                 Ok::<_, StartError>((backend, observed, run_time_keys))
             };
             let (backend, observed, run_time_keys) =
-                respond_while_starting(&listeners, tls.as_ref(), opening).await?;
+                respond_while_starting(&listeners, tls.as_ref(), &faults, opening).await?;
             let (fixed, secret) = secret::keys(&config, !run_time_keys.is_empty())?;
             let keys = Keys::new(fixed, metrics.clone());
             keys.replace_run_time(run_time_keys);
@@ -336,6 +336,7 @@ fn listener_info(listener: &Listener) -> ListenerInfo {
 async fn open(
     config: &Config,
     peers: Option<Arc<PeerTransport>>,
+    fault: watch::Sender<Option<Fault>>,
     metrics: &Metrics,
 ) -> Result<(Arc<dyn Backend>, tasks::ObservedChanges), StartError> {
     let (audit_queue, audit_events) = mpsc::channel(QUEUE_MAX);
@@ -351,7 +352,7 @@ async fn open(
     });
     let backend: Arc<dyn Backend> = match &config.store {
         Some(url) => Arc::new(open_database(url, config, metrics, observer).await?),
-        None => Arc::new(open_log(config, peers, observer).await?),
+        None => Arc::new(open_log(config, peers, fault, observer).await?),
     };
     Ok((backend, tasks::ObservedChanges { audit_events, incidents }))
 }
@@ -403,6 +404,7 @@ async fn begin_epoch(backend: &dyn Backend, epoch: u64) -> Result<(), SubmitErro
 async fn open_log(
     config: &Config,
     peers: Option<Arc<PeerTransport>>,
+    fault: watch::Sender<Option<Fault>>,
     observer: Observer,
 ) -> Result<Log, StartError> {
     let mut options = match config.settings.durability {
@@ -417,6 +419,7 @@ async fn open_log(
     options.changes_kept = config.changes_kept;
     options.program = build_info::program();
     options.format_version = config.format_version;
+    options.start_fault = fault;
     options.observer = Some(observer);
     let log = Log::open(options).await?;
     if config.format_version.is_some_and(|limit| limit < log.format_version()) {

@@ -93,7 +93,7 @@ impl Servers {
 
     async fn of_cluster(program: &Path) -> Result<Self, BenchError> {
         let mut network = Network::new(ZONES.round_trip);
-        let (nodes, members) = start_cluster(program, &mut network)?;
+        let (nodes, members) = start_cluster(program, MEMBERS, &mut network)?;
         until_serving(&members).await?;
         let members = Vec::from_iter(members.iter().map(|node| node.server.clone()));
         let url = nodes[agreed_leader(&members).await? - 1].options().url;

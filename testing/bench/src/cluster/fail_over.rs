@@ -11,6 +11,7 @@ use tenure_bench::spread::{Latency, Spread};
 use tenure_bench::tenure::acquire;
 use tokio::time::{sleep, timeout};
 
+use super::MEMBERS;
 use crate::delays::network::Network;
 use crate::servers::start_cluster;
 
@@ -41,7 +42,7 @@ impl fmt::Display for FailOver {
 
 /// Starts a cluster, kills the leader `kills` times, and restarts it each time.
 pub(crate) async fn run(program: &Path, kills: usize) -> Result<FailOver, BenchError> {
-    let (mut nodes, members) = start_cluster(program, &mut Network::default())?;
+    let (mut nodes, members) = start_cluster(program, MEMBERS, &mut Network::default())?;
     let servers: Vec<Server> = members.into_iter().map(|node| node.server).collect();
     let mut durations = Vec::new();
     for kill in 0..kills {
@@ -92,7 +93,7 @@ async fn named_leader(server: &Server) -> Result<Option<usize>, BenchError> {
 }
 
 /// A client that knows all nodes and takes one lock after the other.
-struct Seeker<'a> {
+pub(crate) struct Seeker<'a> {
     servers: &'a [Server],
     place: usize,
     connection: Option<Connection>,
@@ -101,13 +102,13 @@ struct Seeker<'a> {
 }
 
 impl<'a> Seeker<'a> {
-    fn new(servers: &'a [Server], kill: usize) -> Self {
+    pub(crate) fn new(servers: &'a [Server], kill: usize) -> Self {
         Seeker { servers, place: kill % servers.len(), connection: None, asked: 0, kill }
     }
 
     /// Tries until it gets a lock, and goes to the next node whenever one returns an error, disconnects or does not
     /// respond.
-    async fn next_lock(&mut self) -> Result<(), BenchError> {
+    pub(crate) async fn next_lock(&mut self) -> Result<(), BenchError> {
         let began = Instant::now();
         loop {
             let refused = match timeout(ANSWER_MAX, self.ask()).await {

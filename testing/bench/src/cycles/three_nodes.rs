@@ -38,7 +38,7 @@ pub(super) fn measure(
         let (_servers, etcd) = start_etcd(MEMBERS, &mut network).await?;
         let (mut running, mut ours) = (Vec::new(), Vec::new());
         for (name, program) in turns.programs() {
-            let (nodes, members) = start_cluster(program, &mut network)?;
+            let (nodes, members) = start_cluster(program, MEMBERS, &mut network)?;
             until_serving(&members).await?;
             ours.push((name, Together::new(members)));
             running.push(nodes);

@@ -13,8 +13,7 @@ use crate::backup::back_up;
 use crate::clock::{PausedClock, TIMEOUT, wait_until};
 use crate::commands::{acquire, granted, name, open, release, submit, waiting};
 
-/// A leader that has led for this long can transfer its leadership, and a node that was cut off this long ago is known
-/// to be unresponsive.
+/// A node that was cut off this long ago is known to be unresponsive.
 pub(super) const VOTE_LEASE: Duration = Duration::from_millis(1_500);
 /// The TTL of a holder whose time must stand still.
 const SHORT_TTL: Duration = Duration::from_secs(2);
@@ -148,6 +147,29 @@ async fn leadership_can_be_transferred() {
     let unknown =
         nodes.log(leader).change_cluster(ClusterChange::TransferLeadership { to: Some(9) }).await;
     assert_eq!(unknown, Err(ChangeError::NoMember(9)));
+    nodes.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn planned_change_of_the_leader_takes_one_term_and_no_timeout() {
+    let _clock = PausedClock::install();
+    let nodes = Nodes::start(5).await;
+    for round in 0..7 {
+        let (leader, follower) = (nodes.leader().await, nodes.follower().await);
+        sleep(VOTE_LEASE).await;
+        let (term, began) = (nodes.log(follower).status().term, tokio::time::Instant::now());
+        let change = match round {
+            6 => ClusterChange::Remove { id: leader },
+            _ => ClusterChange::TransferLeadership { to: (round % 2 == 0).then_some(follower) },
+        };
+        nodes.log(leader).change_cluster(change).await.unwrap();
+        wait_until("another node leads", async || {
+            nodes.log(follower).status().leader.is_some_and(|it| it != leader)
+        })
+        .await;
+        assert_eq!(nodes.log(follower).status().term, term + 1, "{round}");
+        assert!(began.elapsed() < VOTE_LEASE / 2, "{round}: {:?}", began.elapsed());
+    }
     nodes.stop().await;
 }
 
