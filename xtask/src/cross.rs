@@ -144,8 +144,6 @@ fn cargo_check(root: &Path, target: &Target) -> Command {
         .env("TENURE_ZIG_ARCHIVER", target.zig_archiver)
         .env("ZIG_GLOBAL_CACHE_DIR", path("zig-cache"))
         .env("ZIG_LOCAL_CACHE_DIR", path("zig-cache"))
-        // This part of AWS-LC needs headers of Apple's frameworks, which Zig does not have.
-        .env("AWS_LC_SYS_NO_JITTER_ENTROPY", "1")
         .env("AWS_LC_SYS_PREBUILT_NASM", "1");
     cargo
 }

@@ -114,6 +114,11 @@ impl Connection {
         &self.settings
     }
 
+    /// The connect timeout, or its default.
+    pub(crate) fn connect_timeout(&self) -> Duration {
+        self.settings.connect_timeout.unwrap_or(CONNECT_TIMEOUT)
+    }
+
     /// The URL, or its default.
     pub(crate) fn url(&self) -> &str {
         self.settings.url.as_deref().unwrap_or(config::DEFAULT_URL)
@@ -211,7 +216,7 @@ impl Connection {
 
     /// A client for another URL.
     pub(crate) fn client(&self, url: &str) -> Connect {
-        let connect_timeout = self.settings.connect_timeout.unwrap_or(CONNECT_TIMEOUT);
+        let connect_timeout = self.connect_timeout();
         let mut connect = Tenure::at(url)
             .settings(self.given.clone())
             .connect_timeout(connect_timeout)

@@ -1,15 +1,26 @@
-//! All that a client needs to connect, as one line of JSON: `tenure keys add --invite` prints it, and `tenure login` reads it.
+//! All that a client needs to connect: `tenure keys add --invite` prints it, and `tenure login` reads it.
+//!
+//! It is JSON in Base64 between two marks. No shell or chat gives these characters a meaning, so the reader can drop all others.
 
-use std::io::BufRead;
+use std::io::{BufRead, Read};
+use std::mem::take;
 use std::path::Path;
 
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
 
 use crate::connection::Connection;
 use crate::failure::Failure;
 
 /// Enough for all certificate authorities of a system.
-const BYTES_MAX: u64 = 4 << 20;
+const BYTES_MAX: u64 = 8 << 20;
+const BEGINNING: &str = "tenure-invitation-";
+const END: &str = "-end";
+/// Terminals and mail programs cut or refuse lines of about a thousand bytes.
+const LINE_BYTES_MAX: usize = 900;
+pub(crate) const DAMAGED: &str =
+    "the invitation is damaged (copy it again, or send it as a file: tenure login - < FILE)";
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Invitation {
@@ -27,27 +38,49 @@ impl Invitation {
         Ok(Invitation { url: connection.url().to_owned(), api_key: String::new(), ca })
     }
 
-    /// It has no whitespace, so that the reader can drop all that a mail, a chat or an editor has added.
-    pub(crate) fn line(&self) -> String {
+    pub(crate) fn lines(&self) -> Vec<String> {
+        let text =
+            format!("{BEGINNING}{}{END}", BASE64.encode(serde_json::json!(self).to_string()));
+        text.as_bytes()
+            .chunks(LINE_BYTES_MAX)
+            .map(|it| String::from_utf8_lossy(it).into())
+            .collect()
+    }
+
+    /// The form that version 0.2 reads, too. Readers drop all whitespace.
+    pub(crate) fn json(&self) -> String {
         serde_json::json!(self).to_string().replace(' ', "\\u0020")
     }
 
-    /// Reads only to its end, so that it can be pasted into a terminal.
+    /// Finds either form in any text. Reads only to its end, so that it can be pasted into a terminal.
     pub(crate) fn read(input: impl BufRead) -> Result<Self, Failure> {
-        let mut text = String::new();
-        for line in input.take(BYTES_MAX).lines() {
-            let line = line
+        let (mut encoded, mut json) = (String::new(), Vec::new());
+        for byte in input.take(BYTES_MAX).bytes() {
+            let byte = byte
                 .map_err(|error| Failure::usage(format!("cannot read standard input: {error}")))?;
-            text.extend(line.trim_start_matches('\u{feff}').split_whitespace());
-            if line.contains('}') || text.starts_with(|first| first != '{') {
-                break;
+            json.extend((!byte.is_ascii_whitespace()).then_some(byte));
+            match byte {
+                b'{' => json = vec![byte],
+                b'}' if let Ok(invitation) = serde_json::from_slice(&take(&mut json)) => {
+                    return Ok(invitation);
+                }
+                _ if byte.is_ascii_alphanumeric() || b"+/-".contains(&byte) => {
+                    encoded.push(byte.into())
+                }
+                _ => {}
+            }
+            if encoded.ends_with(END)
+                && let Some((_, rest)) = take(&mut encoded).rsplit_once(BEGINNING)
+            {
+                let decoded = BASE64.decode(rest.trim_end_matches(END)).unwrap_or_default();
+                // The parser's message could quote a key.
+                return serde_json::from_slice(&decoded).map_err(|_| Failure::usage(DAMAGED));
             }
         }
-        // The parser's message could quote a key.
-        serde_json::from_str(&text).map_err(|_| {
-            Failure::usage("standard input has no complete invitation (to create one: tenure keys add NAME --role lock --invite; \
-                 for an existing key: tenure keys rotate NAME --invite)")
-        })
+        Err(Failure::usage(
+            "standard input has no complete invitation (to create one: tenure keys add NAME --role lock --invite; \
+             for an existing key: tenure keys rotate NAME --invite)",
+        ))
     }
 }
 

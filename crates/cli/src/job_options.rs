@@ -121,7 +121,7 @@ pub(crate) fn connection(
     let connection = Connection::new(global)?.session_note(acquire::note_for(command));
     if !connection.uses_server() {
         return Err(Failure::usage(format!(
-            "`{subcommand}` needs a server, whose clock decides when a job is due: set TENURE_URL"
+            "`{subcommand}` needs a server, whose clock decides when a job is due: give --url or TENURE_URL as https://HOST:PORT or http://HOST:PORT"
         )));
     }
     Ok(connection)

@@ -10,6 +10,7 @@ use crate::failure::Failure;
 
 const FORMS: &str = "give a duration before now (10m), a time of day (03:12), or a date and time (2026-12-26T03:12)";
 const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
+const HALF_A_YEAR: Duration = Duration::from_hours(182 * 24);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A time in the past, for a flag.
@@ -46,7 +47,15 @@ pub(crate) fn zone_name() -> Option<String> {
     let now = jiff::Timestamp::now();
     let is_utc = zone.to_offset(now) == Offset::UTC && zone.following(now).next().is_none();
     // UTC has many names, which would count as different schedules.
-    if is_utc { Some("UTC".to_owned()) } else { zone.iana_name().map(str::to_owned) }
+    if is_utc { Some("UTC".to_owned()) } else { true_name(&zone, now).map(str::to_owned) }
+}
+
+/// A file that is mounted over the link /etc/localtime replaces the link's target, and so has the name of another zone.
+fn true_name(zone: &TimeZone, now: jiff::Timestamp) -> Option<&str> {
+    let name = zone.iana_name()?;
+    let Ok(named) = TimeZoneDatabase::bundled().get(name) else { return Some(name) };
+    let seasons = [now, now.checked_sub(HALF_A_YEAR).unwrap_or(now)];
+    seasons.iter().all(|at| named.to_offset(*at) == zone.to_offset(*at)).then_some(name)
 }
 
 /// The zone that a server has accepted under this name; UTC if this machine does not know it.

@@ -7,8 +7,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_runtime::{Moment, Runtime};
 
-use crate::internal::Failure;
 use crate::internal::call_kind::CallKind;
+use crate::internal::{Failure, Obstacle};
 
 /// A call that the server may hold, and that is open for this long, shows that the server is there.
 const HELD_BACK: Duration = Duration::from_millis(300);
@@ -34,12 +34,15 @@ pub struct Outage {
     pub lasts: Duration,
     /// Why the last attempt failed.
     pub why: String,
+    /// Whether something has answered wrongly: with an untrusted certificate, in another protocol, or as another program.
+    pub is_wrong_answer: bool,
 }
 
 #[derive(Debug, Default)]
 struct OutageTracker {
     /// Since when calls fail, and why the last one did.
     failing: Option<(Moment, String)>,
+    is_wrong_answer: bool,
     /// The open calls: when each began, and whether the server may hold it.
     under_way: BTreeMap<u64, (Moment, bool)>,
     next: u64,
@@ -115,6 +118,8 @@ impl Drop for TrackedCall<'_> {
 
 impl OutageTracker {
     fn note(&mut self, since: Moment, failure: Option<&Failure>) {
+        self.is_wrong_answer =
+            failure.is_some_and(|it| it.is_of(Obstacle::Settings) || it.is_of(Obstacle::Proxy));
         self.failing = failure.and_then(Failure::outage).map(|why| {
             let since = self.failing.as_ref().map_or(since, |(since, _)| *since);
             (since, why)
@@ -128,9 +133,17 @@ impl OutageTracker {
             return None;
         }
         if let Some((since, why)) = &self.failing {
-            return Some(Outage { lasts: now.since(*since), why: why.clone() });
+            return Some(Outage {
+                lasts: now.since(*since),
+                why: why.clone(),
+                is_wrong_answer: self.is_wrong_answer,
+            });
         }
         let (began, _) = self.under_way.values().find(|(_, may_be_held)| !may_be_held)?;
-        Some(Outage { lasts: now.since(*began), why: "no answer yet".to_owned() })
+        Some(Outage {
+            lasts: now.since(*began),
+            why: "no answer yet".to_owned(),
+            is_wrong_answer: false,
+        })
     }
 }

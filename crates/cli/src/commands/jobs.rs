@@ -49,7 +49,7 @@ enum JobsAction {
     Show(JobName),
     /// Allow one more run, which `tenure schedule` starts at once; the next scheduled run does not move
     Rerun(RerunArgs),
-    /// Remove jobs that are no longer started
+    /// Remove jobs that are no longer started; a running `tenure schedule` creates its job again
     #[command(alias = "rm")]
     Remove(RemoveArgs),
 }

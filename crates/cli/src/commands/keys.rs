@@ -221,13 +221,14 @@ async fn issue(
     // If this fails, no key is created.
     let invitation = Invitation::to(connection)?;
     let invitation = Invitation { api_key: create.await?.key, ..invitation };
-    out.line(&invitation.line())?;
+    let lines = if out.json { vec![invitation.json()] } else { invitation.lines() };
+    lines.iter().try_for_each(|line| out.line(line))?;
     if server_health::is_on_this_machine(connection) && !out.quiet {
         output::print_message(
             "the URL of this invitation works on this machine only; on another one: tenure login - --url https://HOST:PORT",
         );
     }
-    out.print_hint("this line is a secret; to use it: tenure login -")
+    out.print_hint("this text is a secret; to use it: tenure login -")
 }
 
 /// Prints the secret. It cannot be read again.

@@ -14,14 +14,12 @@ use crate::arguments::Global;
 use crate::connect_errors;
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure, LOGIN_KEY_FILE, with_login_advice};
-use crate::invitation::Invitation;
+use crate::invitation::{DAMAGED, Invitation};
 use crate::output::{self, clean};
 use crate::pending_file::{PendingFile, cannot_write};
 
 /// Beside `client.toml`, like the key.
 const CA_FILE: &str = "login.crt";
-const DAMAGED: &str =
-    "the invitation is damaged (copy it again, or send it as a file: tenure login - < FILE)";
 const OVERRIDING_VARIABLES: [&str; 4] =
     ["TENURE_URL", "TENURE_API_KEY", "TENURE_API_KEY_FILE", "TENURE_CA"];
 

@@ -88,9 +88,10 @@ impl OnceArgs {
             job_options::delay_if_program_is_missing(&self.command[0], out).await;
         }
         let print = |text: &str| output::print_message(&output::clean(&with_flag_names(text)));
-        let mut last = JobStart::default();
+        let (mut last, mut first_run_warning) = (JobStart::default(), None);
         let observe = |notice| match notice {
             JobNotice::PlanWarning(_) if out.quiet => {}
+            JobNotice::PlanWarning(text) if !self.explains(out) => first_run_warning = Some(text),
             JobNotice::PlanWarning(text) | JobNotice::IgnoredOption(text) => print(&text),
             JobNotice::Response(response) => {
                 let waits = describe_wait(&response)
@@ -104,6 +105,15 @@ impl OnceArgs {
         let attempt = self.request(tenure).try_acquire_with_notices(observe).await;
         match attempt.map_err(|error| job_options::failure(error, with_flag_names))? {
             Attempt::Granted(grant) => {
+                if let Some(text) = first_run_warning
+                    && tenure
+                        .admin()
+                        .job(grant.name().clone())
+                        .await
+                        .is_ok_and(|job| job.runs.len() <= 1)
+                {
+                    print(&text);
+                }
                 acquire::report_grant(&grant, out);
                 Ok(grant)
             }

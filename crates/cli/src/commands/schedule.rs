@@ -31,11 +31,11 @@ const EXAMPLE: &str = "tenure schedule report '15 2 * * *' -- ./report";
 ///
 /// It continues after failed runs and outages of the server, and prints each run on standard error (with -q, only
 /// failures and warnings). SIGTERM and SIGINT end it with status 0. During a run they go to the command, and it ends
-/// with the command's status.
+/// with the command's status. Give a service --finish-run, so that a deployment does not stop a run.
 #[derive(Args, Debug)]
 #[command(
     override_usage = "tenure schedule NAME 'CRON' [FLAGS] -- CMD [ARGS…]\n       tenure schedule --dry-run 'CRON' [--time-zone ZONE]",
-    after_help = "Examples:\n  tenure schedule report '15 2 * * *' --time-zone Europe/Berlin -- ./report\n  tenure schedule sync '*/5 * * * *' --retries 2 --at-most 1m -- ./sync\n  tenure schedule --dry-run '0 9-17 * * MON-FRI'"
+    after_help = "Examples:\n  tenure schedule report '15 2 * * *' --time-zone Europe/Berlin --finish-run -- ./report\n  tenure schedule sync '*/5 * * * *' --retries 2 --at-most 1m -- ./sync\n  tenure schedule --dry-run '0 9-17 * * MON-FRI'"
 )]
 pub(crate) struct ScheduleArgs {
     /// The name of the job, and of its lock
@@ -54,6 +54,9 @@ pub(crate) struct ScheduleArgs {
     /// this machine]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
+    /// At SIGTERM, let a run finish, and record its exit status; a second signal stops it
+    #[arg(long)]
+    finish_run: bool,
     /// Print the next five times, and run nothing; needs no server
     #[arg(long)]
     dry_run: bool,
@@ -67,7 +70,7 @@ pub(crate) struct ScheduleArgs {
 /// Runs until a signal ends it.
 pub(crate) fn run(arguments: ScheduleArgs, global: &Global) -> Result<(), Failure> {
     let (name, expression) = arguments.name_and_expression()?;
-    let ScheduleArgs { time_zone, dry_run, options, command, .. } = arguments;
+    let ScheduleArgs { time_zone, finish_run, dry_run, options, command, .. } = arguments;
     let host_time_zone = time_zone.is_none().then(local_time::zone_name).flatten();
     let zone = time_zone.as_ref().or(host_time_zone.as_ref()).ok_or_else(|| {
         Failure::usage("the time zone of this machine has no known name: give one, as in --time-zone Europe/Berlin")
@@ -79,7 +82,7 @@ pub(crate) fn run(arguments: ScheduleArgs, global: &Global) -> Result<(), Failur
     };
     check_run(&command, &options)?;
     let connection = job_options::connection("schedule", &command, global)?;
-    let job = Job { name, expression, time_zone, host_time_zone, options, command };
+    let job = Job { name, expression, time_zone, host_time_zone, finish_run, options, command };
     connection.run_unreported(async |connection| scheduler::run(&job, calendar, connection).await)
 }
 

@@ -5,7 +5,7 @@ use std::io;
 
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use tokio::signal::unix::{self, SignalKind, signal};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::sentinel::{FORWARDED_SIGNALS, TERMINATING_SIGNALS, platform};
 
@@ -23,6 +23,7 @@ pub(crate) struct Signals {
     /// A child that other code reaps.
     excluded: Option<Pid>,
     is_terminating: bool,
+    deferral: Option<oneshot::Sender<()>>,
 }
 
 impl Signals {
@@ -49,12 +50,20 @@ impl Signals {
             ended: signal(SignalKind::child())?,
             excluded: None,
             is_terminating: false,
+            deferral: None,
         })
     }
 
     /// Leaves it to other code to reap this child.
     pub(crate) fn exclude(&mut self, child: Option<Pid>) {
         self.excluded = child;
+    }
+
+    /// While the receiver exists, the next SIGTERM goes only to it. It still counts as a request to end.
+    pub(crate) fn defer_sigterm(&mut self) -> oneshot::Receiver<()> {
+        let (sender, receiver) = oneshot::channel();
+        self.deferral = Some(sender);
+        receiver
     }
 
     /// The next signal. Cancel-safe.
@@ -64,7 +73,10 @@ impl Signals {
                 // No branch for `None`, when all are ignored: none will ever come.
                 Some(signal) = self.forwarded.recv() => {
                     self.is_terminating |= TERMINATING_SIGNALS.contains(&signal);
-                    return signal;
+                    let deferral = self.deferral.take_if(|_| signal == Signal::TERM);
+                    if deferral.is_none_or(|it| it.send(()).is_err()) {
+                        return signal;
+                    }
                 }
                 Some(()) = self.ended.recv() => platform().reap_orphans(self.excluded),
                 else => return std::future::pending().await,

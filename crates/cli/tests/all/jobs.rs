@@ -53,6 +53,16 @@ fn wrong_schedule_is_rejected_by_the_name_of_its_flag() {
 }
 
 #[test]
+fn cron_is_warned_of_a_day_with_a_weekday_only_at_the_first_run() {
+    let server = Server::start();
+    let flags = ["--schedule", "0 0 1 * 1", "--time-zone", "UTC"];
+    assert_eq!(
+        [(); 2].map(|()| run(&mut once(&server, &flags, "true")).stderr.is_empty()),
+        [false, true]
+    );
+}
+
+#[test]
 fn job_stays_listed_while_its_lock_is_used_between_runs() {
     for server in [Server::start(), Server::start_over("sqlite:locks.db")] {
         run(&mut once(&server, &RARELY, "true"));

@@ -49,17 +49,25 @@ fn variables_of_env_replace_the_settings_of_a_login() {
 #[test]
 fn invitation_works_as_a_mail_or_a_chat_has_wrapped_it() {
     let server = Server::start_with_certificate("127.0.0.1");
-    let script = "tenure keys add web --role lock --invite --ca server.crt > invitation";
+    let script = "cat server.crt server.crt server.crt > three.crt; tenure keys add web --role lock --invite --ca three.crt > invitation";
     assert_eq!(run(server.program("sh").args(["-c", script])).code, 0);
     let log_in = |filter: &str| {
         let script = format!("<invitation {filter} | XDG_CONFIG_HOME=$PWD tenure login -");
         run(server.program("sh").args(["-c", &script]))
     };
-    for filter in ["fold -w 76 | sed 's/^/  /'", "fold -w 7 | tr '\\n' ' '", "fmt -w 76"] {
+    for filter in [
+        "fold -w 76 | sed 's/^/  /'",
+        "fold -w 7 | tr '\\n' ' '",
+        "fmt -w 76",
+        "(echo \"$(cat)\")",
+        "cut -c -998",
+        "(echo 'For the back-end {web}: ```'; cat; echo '``` Bye') | sed 's/^/> /'",
+        "iconv -t UTF-16",
+    ] {
         let done = log_in(filter);
         assert!(done.stdout.contains("accepts the key web"), "{filter}: {}", done.stderr);
     }
-    let done = log_in("sed 's/END/E/'");
+    let done = log_in("sed 's/invitation-./invitation-/'");
     assert!(done.code == 64 && done.stderr.contains("invitation is damaged"), "{}", done.stderr);
 }
 
@@ -90,7 +98,10 @@ fn unreachable_address_of_an_invitation_asks_for_another() {
 #[test]
 fn settings_change_only_with_the_flag_and_a_valid_key() {
     let (server, home) = (Server::start(), tempdir().unwrap());
-    let (invitation, directory) = (invite(&server), home.path().join("tenure"));
+    let (invitation, directory) = (
+        server.stdout_of(&["keys", "add", "web", "--role", "lock", "--invite", "--json"]),
+        home.path().join("tenure"),
+    );
     let (file, before) = (directory.join("client.toml"), "api_key = 'old'\nconnect_timeout = 77\n");
     fs::create_dir(&directory).unwrap();
     fs::write(&file, before).unwrap();

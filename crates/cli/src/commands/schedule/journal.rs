@@ -1,7 +1,6 @@
 //! What `tenure schedule` prints. All times are in the zone of the job.
 
 use std::cell::{Cell, RefCell};
-use std::convert::Infallible;
 use std::time::{Duration, SystemTime};
 
 use tenure::{Grant, RunOutcome};
@@ -10,11 +9,15 @@ use tenure_core::{LockName, WallTime};
 use tenure_service::Calendar;
 
 use crate::connection::Connection;
-use crate::{job_options, local_time, output};
+use crate::failure::{Exit, Failure};
+use crate::{connect_errors, job_options, local_time, output};
 
 const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// A shorter outage, such as a change of the leader, is not reported.
 const REPORTED_OUTAGE_MIN: Duration = Duration::from_secs(2);
+/// An outage is reported again when it has lasted twice as long, within these bounds.
+const REMINDER_INTERVAL_MIN: Duration = Duration::from_secs(10);
+const REMINDER_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 /// The lines of one job.
 pub(super) struct Journal<'a> {
@@ -22,15 +25,18 @@ pub(super) struct Journal<'a> {
     calendar: RefCell<Calendar>,
     is_quiet: bool,
     is_in_outage: Cell<bool>,
+    has_had_contact: Cell<bool>,
 }
 
 impl<'a> Journal<'a> {
     pub(super) fn new(name: &'a LockName, calendar: Calendar, is_quiet: bool) -> Self {
-        Journal { name, calendar: RefCell::new(calendar), is_quiet, is_in_outage: Cell::new(false) }
+        let (is_in_outage, has_had_contact) = Default::default();
+        Journal { name, calendar: RefCell::new(calendar), is_quiet, is_in_outage, has_had_contact }
     }
 
     /// Prints the zone that the server has chosen, and uses it from now on.
     pub(super) fn report_schedule(&self, expression: &str, due: &JobDue) {
+        self.has_had_contact.set(true);
         if let Ok(calendar) = Calendar::new(expression, &due.time_zone) {
             self.calendar.replace(calendar);
         }
@@ -68,14 +74,28 @@ impl<'a> Journal<'a> {
         self.warn(&format!("{}: {ended} after {took}{}", self.name, next.unwrap_or_default()));
     }
 
-    /// Prints one line when an outage begins.
-    pub(super) async fn report_outages(&self, connection: &Connection) -> Infallible {
+    /// Prints an outage from time to time. Returns if something answers wrongly before the first contact: the server does not
+    /// know the job then, so no alert would report the mistake.
+    pub(super) async fn report_outages(&self, connection: &Connection) -> Failure {
+        let mut reminder_at = Duration::ZERO;
         loop {
             tokio::time::sleep(OUTAGE_CHECK_INTERVAL).await;
-            if let Some(outage) = connection.outage().filter(|it| it.lasts >= REPORTED_OUTAGE_MIN)
-                && !self.is_in_outage.replace(true)
+            let Some(outage) = connection.outage() else { continue };
+            let lasts = outage.lasts;
+            if outage.is_wrong_answer
+                && !self.has_had_contact.get()
+                && lasts >= connection.connect_timeout()
+            {
+                return Failure::new(
+                    Exit::Unavailable,
+                    connect_errors::with_advice(&outage.why, "check the URL"),
+                );
+            }
+            if lasts >= REPORTED_OUTAGE_MIN
+                && (!self.is_in_outage.replace(true) || lasts >= reminder_at)
             {
                 self.warn(&connection.describe_outage(&outage));
+                reminder_at = lasts + lasts.clamp(REMINDER_INTERVAL_MIN, REMINDER_INTERVAL_MAX);
             }
         }
     }

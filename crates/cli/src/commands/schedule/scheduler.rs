@@ -30,6 +30,7 @@ pub(super) struct Job {
     pub(super) expression: String,
     pub(super) time_zone: Option<String>,
     pub(super) host_time_zone: Option<String>,
+    pub(super) finish_run: bool,
     pub(super) options: JobOptions,
     pub(super) command: Vec<OsString>,
 }
@@ -63,7 +64,7 @@ pub(super) async fn run(
     let scheduler = Scheduler { job, connection, journal, due: None, cursor: None, problem: None };
     let status = tokio::select! {
         status = scheduler.serve() => status?,
-        never = journal.report_outages(connection) => match never {},
+        failure = journal.report_outages(connection) => return Err(failure),
     };
     if status == 0 { Ok(()) } else { Err(Failure::silent(Exit::Given(status))) }
 }
@@ -98,7 +99,16 @@ impl Scheduler<'_> {
                 signal = signals.termination() => return Ok(idle_status(signal)),
                 run = self.next_run(tenure) => run?,
             };
-            let status = self.supervise(tenure, run, signals).await;
+            let deferred = self.job.finish_run.then(|| signals.defer_sigterm());
+            let mut running = Box::pin(self.supervise(tenure, run, signals));
+            let status = tokio::select! {
+                status = &mut running => status,
+                Some(_) = async { Some(deferred?.await) } => {
+                    self.journal.inform(&format!("{}: ending after this run; another signal stops it", self.job.name));
+                    (&mut running).await
+                }
+            };
+            drop(running);
             if signals.is_terminating() {
                 return Ok(status);
             }

@@ -98,6 +98,61 @@ fn pass_a_bad_night(mut site: Site) {
 }
 
 #[test]
+fn first_sigterm_lets_a_run_finish_and_the_second_stops_it() {
+    for (input, code, outcome) in
+        [("0\n", 0, "finished"), ("3\n", 3, "failed"), ("", 143, "stopped")]
+    {
+        let server = Server::start();
+        let mut scheduler = start(&server, &[EACH_SECOND, "--finish-run"], CONTROLLED);
+        scheduler.line();
+        scheduler.signal(Signal::TERM);
+        scheduler.wait_for_error("ending after this run");
+        if input.is_empty() {
+            scheduler.signal(Signal::TERM)
+        } else {
+            scheduler.write(input)
+        }
+        eventually("it ends", || scheduler.has_ended());
+        assert_eq!(
+            (scheduler.end().code, runs(&server)),
+            (code, vec![format!("scheduled {outcome}")])
+        );
+    }
+}
+
+#[test]
+fn wrong_answer_before_the_first_contact_ends_a_scheduler() {
+    let (plain, encrypted) = (Server::start(), Server::start_with_certificate("127.0.0.1"));
+    for (url, words) in [
+        (encrypted.url.clone(), "certificate"),
+        (encrypted.url.replace("https:", "http:"), "https://"),
+        (plain.url.replace("http:", "https:"), "TLS"),
+    ] {
+        let done = run(&mut schedule(
+            &plain,
+            &["@daily", "--connect-timeout", "500ms", "--url", &url],
+            "true",
+        ));
+        assert!(done.code == 69 && done.stderr.contains(words), "{url}: {}", done.stderr);
+    }
+}
+
+#[test]
+fn zone_file_with_the_name_of_another_zone_is_refused() {
+    let home = tempfile::tempdir().unwrap();
+    std::fs::create_dir(home.path().join("Etc")).unwrap();
+    // The counts of a file with one type, that type with eight hours, and its abbreviation.
+    let numbers = [0, 0, 0, 0, 1, 4, 8 * 3600_u32].map(u32::to_be_bytes);
+    let zone = [&b"TZif"[..], &[0; 16], numbers.as_flattened(), b"\0\0CST\0"].concat();
+    for (name, code) in [("Etc/GMT-8", 0), ("Etc/UTC", 64)] {
+        std::fs::write(home.path().join(name), &zone).unwrap();
+        let mut command = clean(TENURE, home.path());
+        command.env("TZDIR", home.path()).env("TZ", name);
+        assert_eq!(run(command.args(["schedule", "--dry-run", "@daily"])).code, code, "{name}");
+    }
+}
+
+#[test]
 fn time_without_any_scheduler_is_made_up() {
     let site = Site::new(vec![Server::start()]);
     drop(start(&site.servers[0], &NIGHTLY, CONTROLLED));
