@@ -6,6 +6,7 @@ import gc
 import math
 import os
 import re
+import secrets
 import signal
 import socket
 import subprocess
@@ -71,6 +72,13 @@ def break_lock(locks: tenure.Tenure, name: str, reason: str = "test") -> None:
     locks.call("POST", f"/v1/locks/{full}/break", {"reason": reason, "any": True})
 
 
+def key_with_max_ttl(server: Server, seconds: float) -> str:
+    """A new API key."""
+    with tenure.Tenure(server.url, api_key=KEY) as operator:
+        body = {"name": f"key-{secrets.token_hex(8)}", "roles": ["write"], "max_ttl": seconds}
+        return str(operator.call("POST", "/v1/keys", body)["key"])
+
+
 class Script:
     """A Python program in a process of its own. It prints lines, and reads some. A lock server is in `TENURE_URL`."""
 
@@ -134,6 +142,8 @@ class Proxy:
         self._lost_requests: list[bytes] = []
         self.missing_route: bytes | None = None
         """A pattern for the requests that get the response of an older server."""
+        self.missing_fields: list[bytes] = []
+        """Those that the responses of an older server lack."""
         self.losses = 0
         """How many answers were lost."""
         self.received = bytearray()
@@ -203,7 +213,11 @@ class Proxy:
                 if is_lost.is_set():
                     self.losses += 1
                     break
-                client.sendall(data)
+                answer = data
+                for name in self.missing_fields:
+                    # The length stays the same.
+                    answer = answer.replace(b'"%s":' % name, b'"%s":' % name.upper())
+                client.sendall(answer)
             client.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:

@@ -21,7 +21,7 @@ from types import ModuleType, SimpleNamespace
 from typing import Any
 
 import pytest
-from conftest import KEY, SOON, Proxy, Server, eventually
+from conftest import KEY, SOON, Proxy, Server, eventually, key_with_max_ttl
 
 import tenure
 from tenure.dragonflow import DbDriver, LockingDbDriver, Publisher, PubSub, Subscriber
@@ -214,11 +214,33 @@ def test_quick_release_shortens_the_ttl_of_locks(
     locks = replace_lock_module(monkeypatch)
     LockingDbDriver().initialize("", 0, config=settings)
     token = locks._acquire_lock("quick")
-    with tenure.Tenure(server.url) as client:
-        [holder] = client.why("dragonflow/quick")["holders"]
-        session = client.call("GET", f"/v1/sessions/{holder['session']}")
+    found = ttl_of(server, "quick")
     assert locks._release_lock("quick", token)
-    assert session["ttl"] == ttl
+    assert found == ttl
+
+
+@pytest.mark.usefixtures("installed")
+@pytest.mark.parametrize(("max_ttl", "is_quick"), [(60, False), (20, False), (20, True)])
+def test_max_ttl_shortens_locks_with_one_warning(
+    server: Server, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, max_ttl: int, is_quick: bool
+) -> None:
+    monkeypatch.setenv("TENURE_API_KEY", key_with_max_ttl(server, max_ttl))
+    locks, driver = replace_lock_module(monkeypatch), LockingDbDriver()
+    config = SimpleNamespace(remote_db_hosts=[server.url], distributed_lock_ttl=120, tenure_quick_release=is_quick)
+    driver.initialize("", 0, config=config)
+    token = locks._acquire_lock("limited")
+    ttl = ttl_of(server, "limited")
+    assert locks._release_lock("limited", token)
+    assert ttl == max_ttl
+    assert driver.release_lock("limited", driver.acquire_lock("limited"))
+    eventually(lambda: f"only {max_ttl} s" in caplog.text)
+    assert sum("max_ttl" in message for message in caplog.messages) == 1
+
+
+def ttl_of(server: Server, lock: str) -> float:
+    with tenure.Tenure(server.url) as client:
+        [holder] = client.why(f"dragonflow/{lock}")["holders"]
+        return float(client.call("GET", f"/v1/sessions/{holder['session']}")["ttl"])
 
 
 def replace_lock_module(monkeypatch: pytest.MonkeyPatch) -> ModuleType:

@@ -15,7 +15,7 @@ from typing import Any
 from xml.etree import ElementTree
 
 import pytest
-from conftest import KEY, SOON, Proxy, Server, await_waiters, eventually
+from conftest import KEY, SOON, Proxy, Server, await_waiters, eventually, key_with_max_ttl
 from oslo_utils import netutils
 
 import tenure
@@ -208,15 +208,49 @@ def test_timeouts_of_other_drivers_apply(
 ) -> None:
     monkeypatch.setenv("TENURE_URL", start("--durability", "memory").url)
     monkeypatch.setenv("TENURE_API_KEY", KEY)
-    driver = coordinate(b"a", f"tenure:{place.format(tmp_path)}", **options)
+    assert _ttls_of(coordinate(b"a", f"tenure:{place.format(tmp_path)}", **options)) == ttls
+
+
+@pytest.mark.parametrize(
+    ("missing", "max_ttl", "query", "ttls"),
+    [
+        ([], 60, "", [30, 60, 60]),
+        ([], 20.5, "", [20.5, 20.5, 20.5]),
+        ([b"limit", b"max"], 300, "", [30, 300, 225]),
+        ([b"limit", b"max"], 30, "", [30, 30, 30]),
+        ([b"limit", b"max"], 60, "&timeout=60", [60, 60, 60]),
+        ([b"limit", b"max"], 20, "", [15, 15, 15]),
+    ],
+    ids=["locks", "all", "older-1", "older-2", "older-3", "older-4"],
+)
+def test_max_ttl_shortens_timeouts_with_one_warning(
+    proxy: Proxy,
+    coordinate: Coordinate,
+    server: Server,
+    url: str,
+    caplog: pytest.LogCaptureFixture,
+    missing: list[bytes],
+    max_ttl: float,
+    query: str,
+    ttls: list[float],
+) -> None:
+    proxy.missing_fields = missing
+    limited = _through(proxy, url).replace(KEY, key_with_max_ttl(server, max_ttl)) + query
+    driver = coordinate(b"a", limited, lock_timeout=600, leader_timeout=900)
+    assert _ttls_of(driver) == ttls
+    eventually(lambda: "max_ttl" in caplog.text)
+    assert sum("max_ttl" in message for message in caplog.messages) == 1
+
+
+def _ttls_of(driver: TenureDriver) -> list[float]:
+    """Those of a member, a lock and a leader."""
     driver.join_group_create(b"a")
     driver.watch_elected_as_leader(b"a", lambda _: None)
     driver.run_watchers()
     with driver.get_lock(b"a"):
         client = driver.client()
-        by_id = {session["id"]: session["ttl"] for session in client.call("GET", "/v1/sessions")["sessions"]}
         holders = [client.why(f"tooz/{kind}/a")["holders"][0] for kind in ("member", "lock", "leader")]
-    assert [by_id[holder["session"]] for holder in holders] == ttls
+    return [client.call("GET", f"/v1/sessions/{holder['session']}")["ttl"] for holder in holders]
 
 
 @pytest.mark.parametrize("value", ["soon", "0", "400d"])

@@ -31,6 +31,7 @@ from tenure._settings import Settings
 from tenure._sync import Latch
 from tenure._ticket import Ticket
 from tenure._transport import LoopTransports, Transport, encode
+from tenure._ttl_fallback import TtlFallback
 from tenure.errors import RequestError, TenureError
 
 T = TypeVar("T")
@@ -59,6 +60,7 @@ class Options:
     is_async: bool
     grace: float | None = None
     lock_delay: float = 0.0
+    ttl_fallback: TtlFallback | None = None
 
     @classmethod
     def checked(
@@ -110,7 +112,13 @@ class ProcessState:
         self.close_deadline = math.inf
         self.has_warned_of_unknown_sessions = False
         self.keeper = Keeper(
-            self.transport.over(BlockingIo()), url, options.session_ttl, self.note, options.grace, self.lock_delay > 0
+            self.transport.over(BlockingIo()),
+            url,
+            options.session_ttl,
+            self.note,
+            options.grace,
+            self.lock_delay > 0,
+            options.ttl_fallback,
         )
         self._url, self._grace = url, options.grace
         self._keepers = {self.keeper: None}
@@ -204,6 +212,10 @@ class Client:
             url, key = f"unix:{path}?prefix={self.quote(self.prefix)}", state.program.settings().api_key
             options = replace(options, given=replace(options.given, url=url, api_key=key))
         return Client, (options,)
+
+    def with_ttl_fallback(self, fallback: TtlFallback) -> "Client":
+        """A new client, for which a `session_ttl` above the key's `max_ttl` is no error."""
+        return Client(replace(self._options, ttl_fallback=fallback))
 
     @property
     def prefix(self) -> str:

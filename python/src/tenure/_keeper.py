@@ -27,6 +27,7 @@ from tenure._session import Session
 from tenure._sync import Latch, start_thread
 from tenure._ticket import Ticket
 from tenure._transport import ANSWER_MAX, Transport, encode
+from tenure._ttl_fallback import TtlFallback
 from tenure.errors import RequestError, TenureError, UnavailableError
 
 # Longest delay before the next attempt if a release has failed.
@@ -60,9 +61,16 @@ class Keeper:
     """The sessions of one client in one process, one after the other."""
 
     def __init__(
-        self, transport: Transport, url: str, ttl: float, note: str, grace: float | None, has_lock_delay: bool
+        self,
+        transport: Transport,
+        url: str,
+        ttl: float,
+        note: str,
+        grace: float | None,
+        has_lock_delay: bool,
+        ttl_fallback: TtlFallback | None = None,
     ) -> None:
-        self._grace, self._has_lock_delay = grace, has_lock_delay
+        self._grace, self._has_lock_delay, self._ttl_fallback = grace, has_lock_delay, ttl_fallback
         self._transport, self._url, self._ttl, self._note = transport, url, ttl, note
         self._opening = _Opening()
         self._last: Session | None = None
@@ -145,7 +153,10 @@ class Keeper:
 
     def _open(self, opening: _Opening) -> Session | None:
         try:
-            session = self._request_session()
+            if self._ttl_fallback:
+                session = self._ttl_fallback.open(self._request_session, self._ttl)
+            else:
+                session = self._request_session(self._ttl)
             self._start_threads(session)
         except BaseException as error:
             # The traceback of this error will refer to the client, which could then never be collected.
@@ -170,17 +181,17 @@ class Keeper:
             session.reporter.close()
             raise UnavailableError(f"no thread for the session: {error}") from None
 
-    def _request_session(self) -> Session:
+    def _request_session(self, ttl: float) -> Session:
         try:
-            return self._request_session_once()
+            return self._request_session_once(ttl)
         except RequestError as error:
             if error.code != "request_finished":
                 raise
         # An attempt without a response has opened one, which has expired since.
-        return self._request_session_once()
+        return self._request_session_once(ttl)
 
-    def _request_session_once(self) -> Session:
-        sent, data = now(), encode({"ttl": self._ttl, "note": self._note, "request_id": secrets.token_hex(16)})
+    def _request_session_once(self, ttl: float) -> Session:
+        sent, data = now(), encode({"ttl": ttl, "note": self._note, "request_id": secrets.token_hex(16)})
         request = Request("POST", "/v1/sessions", data, hedge_delay=HEDGE_DELAY, expects="session")
         return Session(run(self._transport.call(request)).json(), sent, self._grace)
 

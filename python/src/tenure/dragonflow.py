@@ -28,11 +28,14 @@ from tenure import (
 )
 from tenure._arguments import TTL_MAX, Duration
 from tenure._lease import DEFAULT_GRACE_MAX
+from tenure._ttl_fallback import TtlFallback
 
 log = logging.getLogger("tenure")
 
 # Before the name of each lock.
 LOCK_PREFIX = "dragonflow/"
+# That of a client by default, in seconds.
+_USUAL_TTL = 30.0
 # The topic that every controller listens to.
 SEND_ALL_TOPIC = "D"
 # What tells a controller to read the database again.
@@ -60,14 +63,21 @@ class DbDriver:
     """The database. Values are texts; a topic selects rows, and is no part of the key."""
 
     _tenure: Tenure
+    _ttl_fallback: TtlFallback
     # By name and token, each with the thread or green thread that has acquired it.
     _grants: dict[tuple[str, int], tuple[Grant, _scope.Scope]]
 
     def initialize(self, db_ip: str, db_port: int, **args: Any) -> None:
         """Sets the servers: those of `remote_db_hosts`, if there is a configuration."""
         config = args.get("config")
-        self._tenure = _connect(config.remote_db_hosts if config else [f"{db_ip}:{db_port}"])
+        self._ttl_fallback = TtlFallback(_USUAL_TTL)
+        self._tenure = self._connect_for_locks(config.remote_db_hosts if config else [f"{db_ip}:{db_port}"])
         self._grants = {}
+
+    def _connect_for_locks(self, hosts: Iterable[str], **options: Any) -> Tenure:
+        client = _connect(hosts, **options)
+        client._client = client._client.with_ttl_fallback(self._ttl_fallback)
+        return client
 
     def acquire_lock(self, name: str, wait: Duration | None = None, at_most: Duration | None = None) -> int:
         """Waits for the lock `dragonflow/NAME`, and returns its fencing token. The arguments are as for `Tenure.lock`.
@@ -168,7 +178,8 @@ class LockingDbDriver(DbDriver):
         client = self._tenure
         if not _has_quick_release(args["config"]):
             # Dragonflow cannot stop a call, and promises it this time whatever happens to its connections.
-            client = _connect(args["config"].remote_db_hosts, session_ttl=min(at_most + DEFAULT_GRACE_MAX, TTL_MAX))
+            ttl = min(at_most + DEFAULT_GRACE_MAX, TTL_MAX)
+            client = self._connect_for_locks(args["config"].remote_db_hosts, session_ttl=ttl)
             client._client.renews_at_grant = True
 
         def acquire(object_id: str) -> int:

@@ -46,6 +46,7 @@ from tenure._base import OpenGrants
 from tenure._clock import now
 from tenure._io import run
 from tenure._settings import seconds
+from tenure._ttl_fallback import TtlFallback
 from tenure._with import Block, exit_method
 
 if TYPE_CHECKING:
@@ -262,8 +263,10 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
             raise
 
     def _connect(self) -> None:
+        fallback = TtlFallback(self._settings.get("session_ttl", TIMEOUT_DEFAULT))
         for ttl in sorted(set(self._timeouts), reverse=True):
             client = self._clients[ttl] = Tenure(**{**self._settings, "session_ttl": ttl})
+            client._client = client._client.with_ttl_fallback(fallback)
             # With other drivers, work that is shorter than the timeout is safe whenever the connection fails.
             client._client.renews_at_grant = True
             if str(client._client.state().target.database).startswith(("memory:", "file:")):
