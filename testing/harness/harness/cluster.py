@@ -34,6 +34,7 @@ class Node(Server):
         self.is_relayed = False
         self.is_cut_off = False
         self.is_held_back = False
+        self.delay = 0.0
 
     def spawn(self) -> None:
         super().spawn()
@@ -50,23 +51,25 @@ class Node(Server):
 
     def cut_off(self) -> None:
         """Clients reach it, but its traffic with other nodes is lost."""
-        if not self.is_relayed:
-            raise RuntimeError("the test needs `is_relayed=True`")
-        self._begin_fault("is cut off")
+        self._begin_network_fault("is cut off")
         self.is_cut_off = True
 
     def hold_back(self) -> None:
         """Its relayed traffic arrives when it recovers, as TCP delivers it after a loss of packets."""
-        if not self.is_relayed:
-            raise RuntimeError("the test needs `is_relayed=True`")
-        self._begin_fault("has its traffic held back")
+        self._begin_network_fault("has its traffic held back")
         self.is_held_back = True
+
+    def slow_down(self, delay: float) -> None:
+        """Its relayed traffic takes at least so many seconds in each direction."""
+        self._begin_network_fault("is slow")
+        self.delay = delay
 
     def recover(self) -> None:
         """Ends the silence, or the loss or delay of its traffic."""
         log("suite", f"node {self.number} recovers")
         self.process.send_signal(signal.SIGCONT)
         self.is_faulty = self.is_cut_off = self.is_held_back = False
+        self.delay = 0
 
     def print_events(self) -> None:
         events = [line for line in self.log.read_text().splitlines() if line.startswith("{")]
@@ -89,6 +92,11 @@ class Node(Server):
                 if os.readlink(descriptor) == f"socket:[{inode}]":
                     return True
         return False
+
+    def _begin_network_fault(self, fault: str) -> None:
+        if not self.is_relayed:
+            raise RuntimeError("the test needs `is_relayed=True`")
+        self._begin_fault(fault)
 
     def _begin_fault(self, fault: str) -> None:
         log("suite", f"node {self.number} {fault}")
@@ -221,4 +229,7 @@ class Cluster:
         def is_held_back() -> bool:
             return any(node is callee or node is caller for node in self.nodes if node.is_held_back)
 
-        await relay.forward(callee.peer_port, is_held_back, reader, writer, is_cut)
+        def delay() -> float:
+            return max(node.delay for node in (callee, caller) if node)
+
+        await relay.forward(callee.peer_port, is_held_back, reader, writer, is_cut, delay=delay)

@@ -49,6 +49,8 @@ async def forward(
     reader: asyncio.StreamReader,
     writer: asyncio.StreamWriter,
     is_lost: Callable[[], bool] = lambda: False,
+    *,
+    delay: Callable[[], float] = lambda: 0,
 ) -> None:
     """Connects a caller with a port. What is held back arrives later and in order, also the end of the connection."""
 
@@ -58,6 +60,9 @@ async def forward(
     async def copy(source: asyncio.StreamReader, sink: asyncio.StreamWriter) -> None:
         with contextlib.suppress(*DISCONNECTED):
             while data := await source.read(1 << 16):
+                if seconds := delay():
+                    # Real time: the length of the delay is the subject.
+                    await asyncio.sleep(seconds)
                 await wait_for_delivery()
                 if not is_lost():
                     sink.write(data)

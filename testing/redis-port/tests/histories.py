@@ -144,6 +144,9 @@ class Group:
 
     name: str
     is_expiring: bool
+    routes: Sequence[Route]
+    combines_keys: bool
+    """Otherwise each command has one key."""
     calls: list[Call] = field(default_factory=list)
     unknown_writes: int = 0
 
@@ -154,6 +157,8 @@ class Recording:
 
     routes: Sequence[Route]
     generator: random.Random
+    has_transactions: bool
+    """Otherwise two groups use one node each, and two use one key in each command."""
     has_tokens: bool = True
     groups: list[Group] = field(default_factory=list)
     workers: list["Worker"] = field(default_factory=list)
@@ -161,7 +166,11 @@ class Recording:
 
     @contextlib.asynccontextmanager
     async def running(self, name: str) -> AsyncIterator[None]:
-        self.groups = [Group(f"{name}-{number}", is_expiring=number % 2 == 1) for number in range(4)]
+        uses = [(self.routes, self.has_transactions)] * 4
+        if not self.has_transactions:
+            nodes = self.generator.sample(sorted({route.node for route in self.routes}), 2)
+            uses[:2] = [([route for route in self.routes if route.node == node], True) for node in nodes]
+        self.groups = [Group(f"{name}-{number}", number % 2 == 1, *use) for number, use in enumerate(uses)]
         self.workers = [Worker(self, group, number) for group in self.groups for number in range(len(VALUES))]
         async with asyncio.TaskGroup() as tasks:
             for worker in self.workers:
@@ -178,7 +187,7 @@ class Recording:
 
 
 class Worker:
-    """One client. At a node with a fault it mostly gives up, and then avoids that node while the fault lasts."""
+    """One client. At a node with a fault it mostly gives up, and then prefers others while the fault lasts."""
 
     def __init__(self, recording: Recording, group: Group, number: int) -> None:
         self.replies = 0
@@ -203,15 +212,14 @@ class Worker:
                 connection.close()
 
     async def _are_all_missing(self) -> bool:
-        return bool(await self._call([Operation("EXISTS", KEYS)]) == 0)
+        return [await self._call([Operation("EXISTS", [key])]) for key in KEYS] == [0] * len(KEYS)
 
     def _draw(self) -> list[Operation]:
         choice, kind = self._generator.choice, self._generator.random()
-        keys = self._generator.sample(KEYS, self._generator.randint(2, len(KEYS)))
+        keys = self._generator.sample(KEYS, self._generator.randint(2, len(KEYS)) if self._group.combines_keys else 1)
         if self._group.unknown_writes >= UNKNOWN_WRITES_MAX:
             return [Operation("MGET", keys)]
-        # Nodes take turns for commands on several keys. In every third second there are none, so that they race.
-        if kind < 0.4 or int(time.monotonic()) % 3 == 0:
+        if kind < 0.4 or len(keys) == 1:
             return [self._operation(choice(ON_ONE_KEY), keys[:1])]
         if kind < 0.55:
             return [self._operation(choice(ON_ONE_KEY), [key]) for key in keys]
@@ -227,8 +235,8 @@ class Worker:
         return Operation(name, keys, VALUES[self._number], round((ttl + min(latency, 2)) * 1000) * 1000)
 
     async def _call(self, operations: list[Operation]) -> Any:
-        routes = [it for it in self._recording.routes if not (it.is_faulty() and it.node in self._failed_nodes)]
-        route = self._generator.choice(routes)
+        routes = [it for it in self._group.routes if not (it.is_faulty() and it.node in self._failed_nodes)]
+        route = self._generator.choice(routes or self._group.routes)
         if not await self._connect(route):
             return None
         commands = [operation.command(self._group.name) for operation in operations]

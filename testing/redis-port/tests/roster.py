@@ -1,4 +1,4 @@
-"""What the Sentinels say about the nodes that have a term."""
+"""What the Sentinels say about the enrolled nodes."""
 
 from harness.cluster import Node
 from harness.waiting import wait_until

@@ -27,6 +27,7 @@ from servers import PASSWORD, Servers, Tenure
 READS: list[Command] = ["GET k", "MGET k", "GETRANGE k 0 1", "EXISTS k", "TTL k", "PTTL k", "TENURE.TOKEN k ann"]
 WRITES: list[Command] = [
     *["SET k ann NX", "SETNX k ann", "MSETNX k ann", "SET k ann XX EX 9", "EXPIRE k 9", "PEXPIRE k 0"],
+    *["SET k ann EX 9", "SETEX k 9 ann"],
     *["DEL k", "UNLINK k", "DELEX k", "DELIFEQ k ann", evaluation(lua.RELEASE, "k", "ann")],
 ]
 SCRIPTS: list[Command] = [

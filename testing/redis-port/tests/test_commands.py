@@ -86,6 +86,16 @@ async def test_use_as_a_cache_is_rejected(client: Client) -> None:
     assert await client.call("EXISTS k l") == 0
 
 
+async def test_plain_set_renews_a_key_while_it_exists(client: Client) -> None:
+    """As single-beat does."""
+    for renewal in ["SET k ann EX 7200", "SETEX k 7200 ann", "PSETEX k 7200000 ann"]:
+        _, token = await client.pipeline("SET k ann NX EX 3600", "TENURE.TOKEN k ann")
+        assert await client.pipeline(renewal, "TENURE.TOKEN k ann") == [OK, token]
+        assert await hours_left(client, "k") == 2
+        assert await client.pipeline("MSET k bob l bob", "MGET k l") == [REJECTED, ["ann", None]]
+        assert await client.pipeline("DEL k", renewal, "EXISTS k") == [1, REJECTED, 0]
+
+
 async def test_expire_extends_shortens_and_releases(client: Client) -> None:
     assert await client.pipeline("EXPIRE k 60", "PEXPIRE k 0", "SETNX k ann") == [0, 0, 1]
     token = await client.call("TENURE.TOKEN k ann")
@@ -240,6 +250,15 @@ async def test_scan_goes_on_at_any_connection_while_keys_are_deleted(
     assert await client.call("SCAN 7") == REJECTED
 
 
+async def test_page_of_a_scan_can_be_deleted(client: Client) -> None:
+    assert await client.run(lua.ACQUIRE, " ".join(f"k{number}" for number in range(600)), "ann", 600_000) == 600
+    cursor = None
+    while cursor != "0":
+        cursor, page = await client.call("SCAN", cursor or 0, "COUNT", 100)
+        assert not page or await client.call("DEL", *page) == len(page)
+    assert await client.call("KEYS *") == []
+
+
 async def test_exec_runs_only_if_no_other_client_has_changed_the_key(
     servers: Servers, tenure: Tenure, client: Client
 ) -> None:
@@ -273,12 +292,11 @@ async def test_rejected_transaction_changes_nothing(client: Client) -> None:
 
 
 @pytest.mark.parametrize("storage", ["log"])
-async def test_command_has_at_most_256_keys(client: Client) -> None:
-    keys = [f"k{number}" for number in range(257)]
-    assert await client.pipeline(("MGET", *keys), ("DEL", *keys)) == [REJECTED] * 2
-    assert await client.run(lua.ACQUIRE, " ".join(keys[1:]), "ann", 600_000) == 256
-    assert await client.call("EXISTS", *keys[1:]) == 256
-    assert await client.run(lua.RELEASE, " ".join(keys[1:]), "ann") == 256
+async def test_deletion_has_at_most_32000_keys_and_other_commands_2047(client: Client) -> None:
+    keys = [f"k{number}" for number in range(32_001)]
+    for verb in ["DEL", "UNLINK"]:
+        assert await client.pipeline("MSETNX k1 ann k2046 ann", ("EXISTS", *keys[:2047])) == [1, 2]
+        assert await client.pipeline((verb, *keys), (verb, *keys[1:])) == [REJECTED, 2]
 
 
 async def test_unknown_option_is_a_syntax_error(client: Client) -> None:

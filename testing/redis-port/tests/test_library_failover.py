@@ -11,6 +11,8 @@ from resp import repeat_until_answered
 from roster import wait_for_master
 from servers import Servers, Tenure
 
+pytestmark = pytest.mark.also_beside
+
 EXAMPLE_ATTEMPTS_MAX = 5
 # Seconds. The least that the manual recommends.
 FAILOVER_TTL = 30
@@ -72,11 +74,11 @@ async def test_holder_sees_no_error_while_each_node_is_killed_in_turn(servers: S
         assert not await other.acquire("job")
         if library.has_extension:
             assert await holder.extend()
-        # Its old term must end first. Otherwise the Sentinels name it again, and change the master in a later step.
+        # Its old enrollment must end first. Otherwise the Sentinels name it again, and change the master later.
         await wait_for_master(servers, tenure)
         node.spawn()
         await wait_until(f"node {node.number} is ready", node.is_ready)
-        # Its term begins a little later. Until then the others do not count it as a Sentinel.
+        # Its enrollment begins a little later. Until then the others do not count it as a Sentinel.
         await find_master(servers, tenure)
     assert await holder.release()
     assert await other.acquire("job")

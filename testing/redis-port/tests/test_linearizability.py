@@ -14,11 +14,11 @@ from harness.waiting import LIMIT
 from histories import Call, Recording, Route, microseconds
 from installation import install
 from roster import wait_for_master
-from servers import Servers, Storage, Tenure
+from servers import SETUPS, Servers, Setup, Storage, Tenure
 
 # Seconds by which a key can outlast its TTL on a busy machine. A fault adds to it: TTLs are paused without a leader.
 GRACE = 5.0
-# Seconds. A term outlasts the first, and ends during the second.
+# Seconds. An enrollment outlasts the first, and ends during the second.
 FEW_DELAYS, ALL_DELAYS = [1, 6], [1, 2, 3, 4, 6, 10]
 FEW_STALLS, ALL_STALLS = [1.5], [0.5, 1, 2, 3, 5]
 
@@ -61,7 +61,8 @@ def calls_at(recording: Recording, node: Node) -> list[Call]:
 async def test_model_accepts_redis(servers: Servers, generator: random.Random, checker: Checker) -> None:
     redis, held_back = servers.redis(), asyncio.Event()
     relayed = await relay.listen(servers.cleanup, partial(relay.forward, redis.port, held_back.is_set))
-    recording = Recording([Route(1, redis.port), Route(2, relayed, held_back.is_set)], generator, has_tokens=False)
+    routes = [Route(1, redis.port), Route(2, relayed, held_back.is_set)]
+    recording = Recording(routes, generator, has_transactions=True, has_tokens=False)
     async with recording.running("redis"):
         await recording.work(seconds=3)
         held_back.set()
@@ -72,15 +73,16 @@ async def test_model_accepts_redis(servers: Servers, generator: random.Random, c
     await checker.check(recording, grace=0.01)
 
 
-@pytest.mark.parametrize("storage", ["log", "postgres"])
-@pytest.mark.turns("storage")
+@pytest.mark.parametrize("setup", SETUPS)
+@pytest.mark.turns("setup")
+@pytest.mark.also_beside
 async def test_history_without_faults_is_linearizable_and_has_no_error(
-    servers: Servers, storage: Storage, generator: random.Random, checker: Checker, is_long: bool
+    servers: Servers, setup: Setup, generator: random.Random, checker: Checker, is_long: bool
 ) -> None:
-    tenure = await (servers.three_nodes() if storage == "log" else servers.two_servers())
+    tenure = await servers.several(setup)
     await wait_for_master(servers, tenure)
     for number in range(8 if is_long else 1):
-        recording = Recording(direct_routes(tenure), generator)
+        recording = Recording(direct_routes(tenure), generator, servers.has_transactions(setup))
         async with recording.running(f"round{number}"):
             await recording.work(seconds=9)
         await checker.check(recording, GRACE)
@@ -104,19 +106,20 @@ async def hold_back(servers: Servers, tenure: Tenure, node: Node, seconds: float
     return 0 if dropping.cancel() else dropping.result()
 
 
-@pytest.mark.parametrize("storage", ["log", "postgres"])
-@pytest.mark.turns("storage")
+@pytest.mark.parametrize("setup", SETUPS)
+@pytest.mark.turns("setup")
+@pytest.mark.also_beside
 async def test_history_is_linearizable_while_packets_are_held_back(
-    servers: Servers, storage: Storage, generator: random.Random, checker: Checker, is_long: bool
+    servers: Servers, setup: Setup, generator: random.Random, checker: Checker, is_long: bool
 ) -> None:
-    tenure = await (servers.three_nodes if storage == "log" else servers.two_servers)(is_relayed=True)
+    tenure = await servers.several(setup, is_relayed=True)
     # On a direct route, clients still reach a node that does not reach its storage.
     routes = direct_routes(tenure) + [route_to(it, await servers.relayed_port(tenure, it)) for it in tenure.ports]
     for number, delay in enumerate(sorted(ALL_DELAYS * 2) if is_long else FEW_DELAYS):
         master, leader = await wait_for_master(servers, tenure), await tenure.cluster.leader()
-        first = leader if storage == "log" else master
+        first = master if setup == "postgres" else leader
         node = first if number % 2 else next(node for node in tenure.ports if node is not first)
-        recording = Recording(routes, generator)
+        recording = Recording(routes, generator, servers.has_transactions(setup))
         async with recording.running(f"round{number}"):
             await recording.work(seconds=2)
             dropped_at = await hold_back(servers, tenure, node, delay)
@@ -129,12 +132,14 @@ async def test_history_is_linearizable_while_packets_are_held_back(
 
 # `test_stalls.py` has the single cases on the log.
 @pytest.mark.parametrize("storage", ["sqlite", pytest.param("log", marks=pytest.mark.all_libraries)])
+@pytest.mark.also_beside
 async def test_history_is_linearizable_while_a_node_stalls(
     servers: Servers, storage: Storage, generator: random.Random, checker: Checker, is_long: bool
 ) -> None:
-    tenure = await servers.three_nodes(storage=storage)
+    tenure = await (servers.several(storage) if storage == "log" else servers.three_nodes(storage=storage))
     for number, stall in enumerate(sorted((ALL_STALLS if is_long else FEW_STALLS) * 3)):
-        node, recording = tenure.cluster.nodes[number % 3], Recording(direct_routes(tenure), generator)
+        node = tenure.cluster.nodes[number % 3]
+        recording = Recording(direct_routes(tenure), generator, servers.has_transactions(storage))
         async with recording.running(f"round{number}"):
             await recording.work(seconds=1)
             node.silence()

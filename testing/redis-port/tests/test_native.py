@@ -92,7 +92,7 @@ async def test_operator_sees_the_value_and_can_break_the_lock(tenure: Tenure, cl
 async def test_rejections_are_counted_and_the_first_of_each_kind_is_logged(tenure: Tenure, client: Client) -> None:
     assert await client.pipeline("SETNX k ann", "SETNX k bob", "GET l") == [1, 0, None]
     assert await tenure.metric("tenure_redis_rejections_total") == 0
-    assert await client.pipeline(*["SET k cached", "HSET k f cached"] * 3) == [REJECTED] * 6
+    assert await client.pipeline(*["SET l cached", "HSET l f cached"] * 3) == [REJECTED] * 6
     assert await tenure.metric("tenure_redis_rejections_total") == 6
     assert len(await tenure.wait_for_events("redis_command_rejected", 2)) == 2
     assert PASSWORD not in tenure.node.log.read_text()

@@ -102,14 +102,15 @@ async def test_clock_that_is_ahead_removes_no_holder_of_a_sorted_set(client: Cli
     assert await client.run(lua.ACQUIRE_SORTED_SET, "k", "bob", 600_000, 700_000) == 0
 
 
-async def test_set_without_a_condition_needs_a_read(client: Client) -> None:
+async def test_set_without_a_condition_needs_a_read_if_the_key_is_absent(client: Client) -> None:
     writes = ["'set', KEYS[1], ARGV[1]", "'setex', KEYS[1], 600, ARGV[1]", "'psetex', KEYS[1], 600000, ARGV[1]"]
     for write in [*writes, "'mset', KEYS[1], ARGV[1]"]:
         blind = f"return redis.call({write})"
         after_read = f"redis.call('get', KEYS[1]) {blind}"
         assert await client.run(blind, "k", "ann") == REJECTED
         assert [await client.run(after_read, "k", value) for value in ["ann", "ann", "bob"]] == [OK] * 3
-        assert await client.call("DELIFEQ k bob") == 1
+        assert await client.run(blind, "k", "cid") == OK
+        assert await client.call("DELIFEQ k cid") == 1
 
 
 async def test_rejected_script_changes_nothing(client: Client) -> None:

@@ -57,6 +57,17 @@ async def test_subscribers_are_sent_to_another_node(
     await wait_for_agreement(servers, tenure, others)
 
 
+async def test_patterns_of_node_redis_match_the_report_of_a_silent_master(servers: Servers) -> None:
+    tenure = await servers.two_servers()
+    master = await wait_for_agreement(servers, tenure, tenure.cluster.nodes)
+    client = await connect_anonymously(servers, next(port for node, port in tenure.ports.items() if node is not master))
+    for pattern in ["switch-master", "[-+]sdown", "+slave", "+sentinel", "[-+]odown", "+slave-reconf-done"]:
+        assert (await client.call("PSUBSCRIBE", pattern))[:2] == ["psubscribe", pattern]
+    master.silence()
+    text = f"master {MASTER_NAME} {HOST} {tenure.ports[master]}"
+    assert await client.receive() == ["pmessage", "[-+]sdown", "+sdown", text]
+
+
 async def test_node_that_is_cut_off_calls_no_clients_to_itself(servers: Servers) -> None:
     tenure = await servers.three_nodes(is_relayed=True)
     await wait_for_agreement(servers, tenure, tenure.cluster.nodes)
