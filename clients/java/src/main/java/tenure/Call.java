@@ -5,6 +5,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.BooleanSupplier;
 import java.util.function.Predicate;
+import java.util.function.Supplier;
 
 /** A request that is sent again until Tenure gives a final response, or until it is no longer needed. */
 final class Call implements Pool.Sender {
@@ -14,7 +15,8 @@ final class Call implements Pool.Sender {
     private final BooleanSupplier isNeeded;
     private final Backoff backoff = new Backoff();
     private final CompletableFuture<Optional<Response>> result = new CompletableFuture<>();
-    private Request request;
+    /** Asked for each attempt, because a request can depend on the time. */
+    private Supplier<Request> requests;
     /** Null unless a second request can follow. */
     private Request followUp;
 
@@ -29,12 +31,12 @@ final class Call implements Pool.Sender {
     private Call(
             Client client,
             Pool.Priority priority,
-            Request request,
+            Supplier<Request> requests,
             Predicate<Response> isFinal,
             BooleanSupplier isNeeded) {
         this.client = client;
         this.priority = priority;
-        this.request = request;
+        this.requests = requests;
         this.isFinal = isFinal;
         this.isNeeded = isNeeded;
     }
@@ -42,29 +44,30 @@ final class Call implements Pool.Sender {
     /** Starts a release or a cancellation. */
     static Call release(Client client, Session session, Map<String, ?> body) {
         Request request = Request.release(body);
-        var call = new Call(client, Pool.Priority.ESSENTIAL, request, Call::isDelivered, isDuring(client, session));
+        var call =
+                new Call(client, Pool.Priority.ESSENTIAL, () -> request, Call::isDelivered, isDuring(client, session));
         session.releases().add(call);
         return call;
     }
 
     /** Starts a call that is repeated as long as the session, after a refused key and at a limit, too. */
     static Call deliver(Client client, Session session, Request request) {
-        return deliverWhile(client, request, isDuring(client, session));
+        return deliverWhile(client, () -> request, isDuring(client, session));
     }
 
     /** Starts an essential call that is repeated after a refused key and at a limit, too. */
-    static Call deliverWhile(Client client, Request request, BooleanSupplier isNeeded) {
-        return new Call(client, Pool.Priority.ESSENTIAL, request, Call::isDelivered, isNeeded).start();
+    static Call deliverWhile(Client client, Supplier<Request> requests, BooleanSupplier isNeeded) {
+        return new Call(client, Pool.Priority.ESSENTIAL, requests, Call::isDelivered, isNeeded).start();
     }
 
     /** Starts an essential call that begins no attempt after the limit. */
     static Call deliverWithin(Client client, Request request, long limitNanos) {
-        return new Call(client, Pool.Priority.ESSENTIAL, request, it -> !it.isRateLimit(), isWithin(limitNanos))
+        return new Call(client, Pool.Priority.ESSENTIAL, () -> request, it -> !it.isRateLimit(), isWithin(limitNanos))
                 .start();
     }
 
     static Call whileNeeded(Client client, Request request, BooleanSupplier isNeeded) {
-        return new Call(client, Pool.Priority.NEW_WORK, request, it -> !it.isRateLimit(), isNeeded).start();
+        return new Call(client, Pool.Priority.NEW_WORK, () -> request, it -> !it.isRateLimit(), isNeeded).start();
     }
 
     /** Blocks until there is a final response, for the limit at most. Call it outside the monitor. */
@@ -97,7 +100,7 @@ final class Call implements Pool.Sender {
     }
 
     Map<String, ?> body() {
-        return request.body();
+        return requests.get().body();
     }
 
     /** When the latest attempt began. */
@@ -106,7 +109,7 @@ final class Call implements Pool.Sender {
     }
 
     boolean isPoll() {
-        return request.holdNanos() > 0;
+        return requests.get().holdNanos() > 0;
     }
 
     /** Closes the connection of a long poll that is no longer needed. It then counts as in flight for good. */
@@ -147,7 +150,7 @@ final class Call implements Pool.Sender {
         if (isNeeded.getAsBoolean()) {
             sent = Moment.now();
             isInFlight = true;
-            return request;
+            return requests.get();
         }
         // Not at once, because the actions could use the pool, which is calling.
         client.scheduler().after(0, () -> result.complete(Optional.empty()));
@@ -159,7 +162,7 @@ final class Call implements Pool.Sender {
         isInFlight = false;
         if (!response.hasFailed() && isFinal.test(response)) {
             if (followUp != null && !attempt.request().equals(followUp) && needsFollowUp.test(response)) {
-                request = followUp;
+                requests = () -> followUp;
                 mayHaveRun = false;
                 start();
             } else {
@@ -191,7 +194,7 @@ final class Call implements Pool.Sender {
             client.pool().submit(this);
         } else if (nextRequest() != null) {
             // In the pool, it would keep other requests waiting.
-            poll = client.servers().send(request, response -> receive(response, poll));
+            poll = client.servers().send(requests.get(), response -> receive(response, poll));
         }
         return this;
     }

@@ -74,7 +74,8 @@ final class FakeRoutes {
             case "sessions/end" -> endSession(session);
             case "acquire" -> acquire(session, body);
             case "release" -> release(session, body);
-            case "renew", "locks/hand_over" -> renew(body.text("lease"));
+            case "locks/release_with_delay" -> releaseWithDelay(body);
+            case "renew" -> renew(body.text("lease"));
             case "locks" -> describeHolders(List.of(name));
             case "jobs/plan" -> Map.of("ttl", TTL_SECONDS, "hold", 0);
             case "jobs/start" -> start(session, toFields(0, merge(request.body(), Map.of("name", name, "wait", 0))));
@@ -137,6 +138,14 @@ final class FakeRoutes {
         return entry.isBroken ? problem(410, "lost", BROKEN) : Map.of("released", true);
     }
 
+    private Map<String, ?> releaseWithDelay(Response fields) {
+        Entry entry = byLease.get(fields.text("lease"));
+        if (entry != null && !entry.isBroken) {
+            beginDelay(entry, fields.nanos("delay"));
+        }
+        return release("", fields);
+    }
+
     private Map<String, ?> renew(String lease) {
         Entry entry = byLease.get(lease);
         return entry == null || entry.isBroken ? problem(410, "lost", BROKEN) : entry.toGrant();
@@ -159,7 +168,10 @@ final class FakeRoutes {
 
     private void announceGrant(Entry entry) {
         announce(entry, "granted", entry.toGrant());
-        long delayNanos = entry.fields.nanos("at_least");
+        beginDelay(entry, entry.fields.nanos("at_least"));
+    }
+
+    private void beginDelay(Entry entry, long delayNanos) {
         if (delayNanos > 0) {
             locks.beginDelay(entry.names);
             CompletableFuture.delayedExecutor(delayNanos, TimeUnit.NANOSECONDS).execute(() -> endDelay(entry));

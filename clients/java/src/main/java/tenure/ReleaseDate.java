@@ -9,9 +9,9 @@ import java.util.Optional;
 import java.util.UUID;
 
 /**
- * The end of a {@link TimedLock} whose work is over. A TTL pauses while no server runs, so the date is in the grant's
- * note, and the grant's request ID follows from it: each client with the same API key can release it at that date.
- * Programs of different versions must agree on both forms.
+ * The end of a {@link TimedLock} that stays held after its work, because the server has refused the delay. A TTL pauses
+ * while no server runs, so the date is in the grant's note, and the grant's request ID follows from it: each client with
+ * the same API key can release it at that date. Programs of different versions must agree on both forms.
  */
 record ReleaseDate(String name, Instant date) {
     private static final String MARK = ": done, held until ";

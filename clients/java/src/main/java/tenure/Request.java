@@ -42,6 +42,11 @@ record Request(
         return post("/v1/release", body, "released");
     }
 
+    static Request releaseWithDelay(String name, String lease, long delayNanos) {
+        var body = Map.of("lease", lease, "delay", Json.seconds(delayNanos));
+        return post(pathOfLock(name) + "/release_with_delay", body, "released");
+    }
+
     static Request view(String name) {
         return new Request(pathOfLock(name), null, 0, response -> response.has("queue_length"));
     }

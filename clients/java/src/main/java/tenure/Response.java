@@ -122,6 +122,11 @@ final class Response {
         return (long) (decimal(name).doubleValue() * 1e9);
     }
 
+    /** The maximum of a duration, if the request was rejected for exceeding it. */
+    Optional<Long> maxNanos(String field) {
+        return text("limit").equals(field + "_ms") ? Optional.of(number("max") * 1_000_000) : Optional.empty();
+    }
+
     Optional<Instant> time(String name) {
         return has(name) ? Optional.of(Instant.parse(text(name))) : Optional.empty();
     }

@@ -110,7 +110,7 @@ final class Shutdown {
         }
         if (phase == Phase.AWAITING_RUNS
                 && runs.isEmpty()
-                && client.timedLocks().unsettledNames().isEmpty()) {
+                && client.timedLocks().isSettled()) {
             finish();
         }
         // Callers inside blocks wait neither for themselves nor for each other.

@@ -33,6 +33,7 @@ final class TimedAcquisition {
     }
 
     Optional<TimedLock> run() {
+        client.timedLocks().beginAcquisition();
         try {
             awaitOwnRelease();
             Response response = acquire();
@@ -53,6 +54,8 @@ final class TimedAcquisition {
                 return Optional.empty();
             }
             throw e;
+        } finally {
+            client.timedLocks().endAcquisition();
         }
     }
 

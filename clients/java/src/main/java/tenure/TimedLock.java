@@ -9,6 +9,7 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
+import java.util.function.Supplier;
 
 /**
  * An exclusive lock for a fixed time, without a session. It stays held if its program is cut off, is
@@ -18,6 +19,8 @@ import java.util.function.Consumer;
 public final class TimedLock implements AutoCloseable {
     /** Lets a delayed release arrive before the expiry, which the server would report as an incident. */
     private static final long EXPIRY_MARGIN_NANOS = TimeUnit.SECONDS.toNanos(1);
+
+    private static final long DELAY_STEP_NANOS_MAX = TimeUnit.SECONDS.toNanos(1);
 
     private enum Phase {
         IN_USE,
@@ -116,8 +119,11 @@ public final class TimedLock implements AutoCloseable {
     }
 
     /**
-     * Ends the work, and keeps the lock for {@code delay}, also if the program exits. Time without a server counts; after an
-     * exit, only for callers of {@link Tenure#tryAcquireTimed} with the same API key, by their clocks.
+     * Releases the lock, and keeps it unavailable for {@code delay}, also if the program exits. Time without a server counts.
+     *
+     * <p>The lock stays held instead if the server's format version is below 10, and while the remaining delay exceeds the
+     * API key's {@code max_ttl}. After an exit, time without a server then counts only for callers of
+     * {@link Tenure#tryAcquireTimed} with the same API key, by their clocks.
      *
      * <p>It waits for the connect timeout at most, and then continues in the background. It logs failures and losses, and
      * throws none. Further calls do nothing.
@@ -238,7 +244,38 @@ public final class TimedLock implements AutoCloseable {
         enter(Phase.AWAITING_DATE);
         releaseDate = new ReleaseDate(fullName, Instant.now().plusNanos(nanos));
         endAfter(nanos);
-        handOver();
+        releaseWithDelay();
+    }
+
+    /** If the server refuses, the lock stays held for the delay. */
+    private void releaseWithDelay() {
+        long delayNanos = endNanos - System.nanoTime();
+        send(() -> Request.releaseWithDelay(fullName, lease, remainingNanos(delayNanos)), response -> {
+            if (response.isSuccess() || response.status() == 410) {
+                reportLossBeforeRelease(response);
+                enter(Phase.RELEASING);
+                client.scheduler().cancel(endTimer);
+                finish();
+            } else {
+                response.maxNanos("delay").ifPresent(this::releaseBeforeEnd);
+                handOver();
+            }
+        });
+    }
+
+    /** Rounded up by 1 % of the delay at most, so that a prompt repetition is the same request. */
+    private long remainingNanos(long delayNanos) {
+        long stepNanos = Math.max(1, Math.min(delayNanos / 100, DELAY_STEP_NANOS_MAX));
+        long elapsedNanos = delayNanos - (endNanos - System.nanoTime());
+        return Math.max(0, delayNanos - elapsedNanos / stepNanos * stepNanos);
+    }
+
+    private void releaseBeforeEnd(long delayNanos) {
+        client.scheduler().after(endNanos - delayNanos - System.nanoTime(), () -> {
+            if (phase == Phase.AWAITING_DATE && !mayHaveNewLease) {
+                releaseWithDelay();
+            }
+        });
     }
 
     /** Unlike a renewal, this can shorten the TTL, and it gives the grant the request ID of its date. */
@@ -264,10 +301,10 @@ public final class TimedLock implements AutoCloseable {
         enter(Phase.RELEASING);
         client.scheduler().cancel(endTimer);
         send(Request.release(Map.of("name", fullName, "lease", lease)), response -> {
-            // The server may have forgotten a lease that an earlier attempt has released.
-            if (wasInUse && response.status() == 410 && !response.text("reason").equals("unknown")) {
-                reportLoss(Stop.loss(response));
-            } else if (!response.isSuccess() && response.status() != 410) {
+            if (wasInUse) {
+                reportLossBeforeRelease(response);
+            }
+            if (!response.isSuccess() && response.status() != 410) {
                 client.reporter()
                         .log(Level.WARNING, "The release of " + name + " was refused: " + response.text("detail"));
             }
@@ -309,14 +346,18 @@ public final class TimedLock implements AutoCloseable {
         client.shutdown().advance();
     }
 
-    /** A release is repeated until the client is closed, because the TTL does not pass during an outage. */
     private void send(Request request, Consumer<Response> handler) {
+        send(() -> request, handler);
+    }
+
+    /** A release is repeated until the client is closed, because the TTL does not pass during an outage. */
+    private void send(Supplier<Request> requests, Consumer<Response> handler) {
         long number = ++requestCount;
         long deadlineNanos = System.nanoTime() + client.timing().connectNanos();
         client.scheduler().cancel(renewalTimer);
         Call call = Call.deliverWhile(
                 client,
-                request,
+                requests,
                 () -> number == requestCount
                         && (phase != Phase.RELEASING
                                 || !client.shutdown().isClosed()
@@ -327,6 +368,13 @@ public final class TimedLock implements AutoCloseable {
 
     private long nextTtlNanos() {
         return ttlLimit.clamp(endNanos - System.nanoTime() + (phase == Phase.IN_USE ? 0 : EXPIRY_MARGIN_NANOS));
+    }
+
+    private void reportLossBeforeRelease(Response response) {
+        // The server may have forgotten a lease that an earlier attempt has released.
+        if (response.status() == 410 && !response.text("reason").equals("unknown")) {
+            reportLoss(Stop.loss(response));
+        }
     }
 
     private void reportLoss(Stop notice) {

@@ -11,10 +11,30 @@ import java.util.concurrent.CompletableFuture;
 final class TimedLocks {
     private final Client client;
     private final Set<TimedLock> all = new LinkedHashSet<>();
+    private int acquisitions;
     private boolean hasWarned;
 
     TimedLocks(Client client) {
         this.client = client;
+    }
+
+    /** Makes {@code close} wait for a grant that may be on its way, so that it is released. Safe outside the monitor. */
+    void beginAcquisition() {
+        synchronized (client.scheduler()) {
+            acquisitions++;
+        }
+    }
+
+    /** Safe outside the monitor. */
+    void endAcquisition() {
+        synchronized (client.scheduler()) {
+            acquisitions--;
+            client.shutdown().advance();
+        }
+    }
+
+    boolean isSettled() {
+        return acquisitions == 0 && unsettledNames().isEmpty();
     }
 
     void add(TimedLock lock) {

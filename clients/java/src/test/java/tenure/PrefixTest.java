@@ -65,11 +65,11 @@ final class PrefixTest extends Fixture {
     }
 
     @Test
-    void timedLockIsRenewedHandedOverAndReleased() throws Exception {
+    void timedLockIsRenewedDelayedAndReleased() throws Exception {
         TimedLock lock = staging.tryAcquireTimed("a", Duration.ofHours(1)).orElseThrow();
         assertFalse(server.isFree("staging/a"));
         lock.closeAfter(Duration.ofMinutes(1));
-        assertTrue(server.view("staging/a").number("holders.0.token") > 1);
+        assertTrue(server.view("staging/a").number("opens_in") > 0);
         staging.tryAcquireTimed("b", LIMIT).orElseThrow().close();
         assertTrue(server.isFree("staging/b"));
     }

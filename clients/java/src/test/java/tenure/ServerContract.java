@@ -154,4 +154,11 @@ abstract class ServerContract {
         locks.tryAcquireTimed("b", LIMIT).orElseThrow().closeAfter(Duration.ofMillis(100));
         rival.acquire("b");
     }
+
+    @Test
+    void timedLockHasNoHolderDuringItsDelay() {
+        locks.tryAcquireTimed("a", LIMIT).orElseThrow().closeAfter(LIMIT);
+        assertEquals(List.of(), rival.holders("a"));
+        assertTrue(rival.tryAcquireTimed("a", LIMIT).isEmpty());
+    }
 }

@@ -5,11 +5,13 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.io.IOException;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.concurrent.CountDownLatch;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
@@ -91,11 +93,11 @@ final class TimedLocksTest extends Fixture {
     }
 
     @Test
-    void delayWithoutAResponseStillEndsByARelease() throws Exception {
+    void handOverWithoutAResponseStillEndsByARelease() throws Exception {
         TimedLock lock = client.tryAcquireTimed("a", HOUR).orElseThrow();
         proxy.rule = request -> {
             if (!request.contains("/hand_over ")) {
-                return proxy.forward(request);
+                return refuseDelay(request, 404);
             }
             // A TTL that does not pass, as in an outage.
             proxy.forward(request.replaceAll("(\"ttl\":\\d)\\.", "$19"));
@@ -106,7 +108,7 @@ final class TimedLocksTest extends Fixture {
     }
 
     @Test
-    void delayShortensTheTtlAndOutlastsItsProgramAlthoughEachRequestIsRepeated() throws Exception {
+    void delayOutlastsItsProgramAlthoughEachRequestIsRepeated() throws Exception {
         proxy.rule = request -> {
             String response = proxy.forward(request);
             return proxy.count(request) == 1 ? null : response;
@@ -115,9 +117,89 @@ final class TimedLocksTest extends Fixture {
         patient.tryAcquireTimed("a", HOUR).orElseThrow().closeAfter(Duration.ofMinutes(5));
         assertTrue(patient.close(LIMIT));
         proxy.close();
-        assertTrue(secondsLeft() <= 301);
+        assertTrue(server.isFree("a") && server.view("a").number("opens_in") <= 300);
         assertTrue(rival.tryAcquireTimed("a", HOUR).isEmpty());
         assertTrue(rival.tryAcquire("a").isEmpty());
+    }
+
+    @Test
+    void refusedDelayKeepsTheLockHeldAlthoughEachRequestIsRepeated() {
+        for (int status : List.of(404, 501)) {
+            proxy.rule = request -> {
+                String response = refuseDelay(request, status);
+                return proxy.count(request) == 1 && !request.contains("/release_with_delay ") ? null : response;
+            };
+            Tenure patient = own(builder(proxy.url).build());
+            patient.tryAcquireTimed("a", HOUR).orElseThrow().closeAfter(Duration.ofMinutes(5));
+            assertTrue(patient.close(LIMIT));
+            assertTrue(secondsLeft() > 0 && secondsLeft() <= 301);
+            assertTrue(ReleaseDate.ofNote("a", server.view("a").text("holders.0.note"))
+                    .isPresent());
+            assertTrue(rival.tryAcquireTimed("a", HOUR).isEmpty());
+            server.breakLock("a");
+        }
+    }
+
+    @Test
+    void lockThatIsHeldPastItsDateIsReleasedByTheNextCaller() {
+        var date = new ReleaseDate("a", Instant.EPOCH);
+        var body = Map.of("name", "a", "ttl", 3600, "note", date.appendTo("x"), "request_id", date.requestId());
+        assertTrue(server.request("/v1/acquire", Json.write(body)).isSuccess());
+        assertTrue(rival.tryAcquireTimed("a", HOUR).isPresent());
+    }
+
+    @Test
+    void outageBeforeTheReleaseCountsForTheDelay() throws Exception {
+        TimedLock lock = client.tryAcquireTimed("a", HOUR).orElseThrow();
+        proxy.rule = request -> null;
+        // It returns after the connect timeout of 5 s.
+        lock.closeAfter(HOUR);
+        proxy.rule = proxy::forward;
+        eventually(() -> server.isFree("a"));
+        long seconds = server.view("a").number("opens_in");
+        assertTrue(seconds > 3000 && seconds <= 3597);
+    }
+
+    @Test
+    void delayUsesNoQuota() {
+        Tenure limited = withKey(server.url, "held", 1);
+        limited.tryAcquireTimed("a", HOUR).orElseThrow().closeAfter(HOUR);
+        assertTrue(limited.tryAcquireTimed("b", HOUR).isPresent());
+    }
+
+    @Test
+    void longDelayBeginsWhenTheKeyAllowsItsRest() throws Exception {
+        withKey(server.url, "max_ttl", 3598)
+                .tryAcquireTimed("a", HOUR)
+                .orElseThrow()
+                .closeAfter(HOUR);
+        eventually(() -> server.isFree("a"));
+        assertTrue(server.view("a").number("opens_in") > 3000);
+    }
+
+    @Test
+    void ttlIsHalvedIfOnlyTheMessageHasTheLimit() throws Exception {
+        proxy.rule = request -> proxy.forward(request).replace("\nlimit=", "\nother=");
+        withKey(proxy.url, "max_ttl", 200).tryAcquireTimed("a", HOUR).orElseThrow();
+        awaitLog("within 150 s if this program is cut off");
+    }
+
+    @Test
+    void closeOfTheClientReleasesAGrantThatIsOnItsWay() throws Exception {
+        var isClosing = new CountDownLatch(1);
+        proxy.rule = request -> {
+            String response = proxy.forward(request);
+            isClosing.await();
+            return response;
+        };
+        Tenure patient = own(builder(proxy.url).build());
+        var acquire = new Job<>(() -> patient.tryAcquireTimed("a", HOUR));
+        eventually(() -> !server.isFree("a"));
+        var closing = new Job<>(() -> patient.close(LIMIT) && server.isFree("a"));
+        eventually(() -> closing.isDone() || closing.thread.getState() == Thread.State.TIMED_WAITING);
+        isClosing.countDown();
+        assertTrue(closing.get());
+        acquire.failure(ClientClosedException.class);
     }
 
     @Test
@@ -130,12 +212,8 @@ final class TimedLocksTest extends Fixture {
 
     @Test
     void lockIsRenewedIfTheKeyLimitsItsTtl() throws Exception {
-        var body = Map.of("name", "brief", "roles", List.of("lock"), "max_ttl", 4);
-        String key = Call.await(locks.client, Request.post("/v1/keys", body, "key"), LIMIT.toNanos())
-                .text("key");
-        TimedLock lock = own(builder(server.url).apiKey(key).build())
-                .tryAcquireTimed("a", HOUR)
-                .orElseThrow();
+        TimedLock lock =
+                withKey(server.url, "max_ttl", 4).tryAcquireTimed("a", HOUR).orElseThrow();
         awaitLog("within 4 s if this program is cut off");
         eventually(() -> server.view("a").number("holders.0.held_for") >= 5);
         lock.closeAfter(HOUR);
@@ -171,6 +249,18 @@ final class TimedLocksTest extends Fixture {
         assertEquals(Optional.of(date), ReleaseDate.ofNote("a", "x: done, held until 1970-01-01T00:00:00Z"));
         assertEquals(Optional.empty(), ReleaseDate.ofNote("a", "x: done, held until noon"));
         assertEquals("until-9d6a9958-9481-3c43-b434-46227d8784e9", date.requestId());
+    }
+
+    private Tenure withKey(String url, String limit, int value) {
+        var body = Map.of("name", "limited", "roles", List.of("lock"), limit, value);
+        return own(builder(url)
+                .apiKey(server.request("/v1/keys", Json.write(body)).text("key"))
+                .build());
+    }
+
+    /** As an earlier version does with 404, and an earlier format version with 501. */
+    private String refuseDelay(String request, int status) throws IOException {
+        return request.contains("/release_with_delay ") ? Proxy.problem(status, "refused") : proxy.forward(request);
     }
 
     /** Requests with this text are executed, but from the first one on the client gets no responses. */

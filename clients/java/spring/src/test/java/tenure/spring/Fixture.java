@@ -1,6 +1,9 @@
 package tenure.spring;
 
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
 import java.time.Duration;
+import java.util.concurrent.Callable;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
 import tenure.Tenure;
@@ -12,6 +15,14 @@ abstract class Fixture {
 
     TestServer server;
     Tenure locks;
+
+    static void eventually(Callable<Boolean> condition) throws Exception {
+        long start = System.nanoTime();
+        while (!condition.call()) {
+            assertTrue(System.nanoTime() - start < LIMIT.toNanos(), "the condition never became true");
+            Thread.sleep(100);
+        }
+    }
 
     @BeforeEach
     void start() throws Exception {

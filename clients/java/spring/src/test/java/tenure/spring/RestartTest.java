@@ -8,8 +8,6 @@ import java.time.Duration;
 import java.time.Instant;
 import java.util.Map;
 import java.util.Optional;
-import java.util.function.BooleanSupplier;
-import java.util.regex.Pattern;
 import net.javacrumbs.shedlock.core.LockConfiguration;
 import net.javacrumbs.shedlock.core.SimpleLock;
 import org.junit.jupiter.api.AfterEach;
@@ -19,7 +17,6 @@ import tenure.Tenure;
 
 final class RestartTest {
     private static final String KEY = "key-of-the-tests-of-the-java-client";
-    private static final Pattern DATE_IN_NOTE = Pattern.compile("held until (\\S+)");
 
     @TempDir
     Path directory;
@@ -38,12 +35,10 @@ final class RestartTest {
             lock(first, "running", Duration.ZERO).orElseThrow();
             lock(first, "early", Duration.ofHours(1)).orElseThrow().unlock();
             lock(first, "due", Duration.ofSeconds(3)).orElseThrow().unlock();
-            // On a slow machine, the lock may be free already.
-            date = releaseDate(first, "due").orElse(Instant.MIN);
-            assertTrue(releaseDate(first, "early").isPresent());
+            date = Instant.now().plusSeconds(3);
         }
         kill();
-        eventually(() -> Instant.now().isAfter(date));
+        Fixture.eventually(() -> Instant.now().isAfter(date));
         try (Tenure second = start()) {
             lock(second, "due", Duration.ZERO).orElseThrow().unlock();
             assertTrue(lock(second, "early", Duration.ZERO).isEmpty());
@@ -54,21 +49,6 @@ final class RestartTest {
     private static Optional<SimpleLock> lock(Tenure client, String name, Duration atLeast) {
         return new TenureLockProvider(client)
                 .lock(new LockConfiguration(Instant.now(), name, Duration.ofHours(1), atLeast));
-    }
-
-    private static Optional<Instant> releaseDate(Tenure client, String name) {
-        return client.holders(name).stream()
-                .flatMap(holder -> DATE_IN_NOTE.matcher(holder.note()).results())
-                .map(match -> Instant.parse(match.group(1)))
-                .findAny();
-    }
-
-    private static void eventually(BooleanSupplier condition) throws InterruptedException {
-        long start = System.nanoTime();
-        while (!condition.getAsBoolean()) {
-            assertTrue(System.nanoTime() - start < Fixture.LIMIT.toNanos(), "the condition never became true");
-            Thread.sleep(20);
-        }
     }
 
     /** On a new port, so that the previous client cannot reach it. */
