@@ -11,7 +11,7 @@ use crate::commands::{KEYS, NAMES, name, receipts};
 #[derive(Debug, PartialEq)]
 pub(crate) struct Views {
     locks: [ShownLock; NAMES.len()],
-    /// The locks that the list of jobs shows.
+    /// The locks that the list of jobs shows, if they were ever granted.
     job_locks: Vec<LockName>,
     jobs: Vec<ShownJob>,
     tables: Vec<(TableName, Vec<RowView>)>,
@@ -77,7 +77,11 @@ impl Views {
         );
         Views {
             locks: NAMES.map(|it| ShownLock::of(machine, &name(it))),
-            job_locks: job_locks.into_iter().map(|lock| lock.name).collect(),
+            job_locks: job_locks
+                .into_iter()
+                .map(|lock| lock.name)
+                .filter(|it| ShownLock::of(machine, it).was_granted())
+                .collect(),
             jobs: jobs.collect(),
             tables: tables.collect(),
             keys: machine.keys(),
@@ -89,6 +93,10 @@ impl Views {
 }
 
 impl ShownLock {
+    fn was_granted(&self) -> bool {
+        !self.holders.is_empty() || !self.history.is_empty()
+    }
+
     fn of(machine: &Machine, name: &LockName) -> Self {
         let LockView {
             holders, mut queue, opens_in, history, last_run, purpose, job_due_from, ..
@@ -110,7 +118,11 @@ impl Naive {
         jobs.sort_by_key(|job| job.name.clone());
         Views {
             locks: NAMES.map(|it| self.shown_lock(&name(it))),
-            job_locks: NAMES.map(name).into_iter().filter(is_job).collect(),
+            job_locks: NAMES
+                .map(name)
+                .into_iter()
+                .filter(|it| is_job(it) && self.shown_lock(it).was_granted())
+                .collect(),
             jobs,
             tables: self.shown_tables(),
             keys: self.keys.iter().map(|key| key.shown(self.now)).collect(),
