@@ -18,7 +18,7 @@ use crate::wal::segment::segment_number;
 use tenure_core::{SubmitError, Unready};
 
 const SEGMENT: u64 = 64 * 1024;
-const TTL: Duration = Duration::from_secs(30);
+const TTL: Duration = Duration::from_secs(3_600);
 /// Longer than any node may take to answer or to recover.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -233,14 +233,20 @@ async fn acquire_leaves_nothing_behind_if_a_key_is_taken_meanwhile() {
 async fn acquire_is_not_undone_if_its_client_has_extended_it_at_another_node() {
     let Fixture { ports: [port, other], mut commands, .. } = Fixture::new(KEY_BY_KEY, &[]).await;
     let script = "EVAL|return redis.call('exists', 'b') == 0 and redis.call('set', 'a', 'v', 'nx', 'ex', 900)|2|a|b";
-    let mut acquiring = std::pin::pin!(run(&port, &mut commands, script));
     let at_other = async |command| run(&other, &mut Commands::default(), command).await;
-    // It stands still between its polls, and needs more than one from its write to the end.
-    while at_other("EXPIRE a 5000").await == Reply::Integer(0) {
-        assert!(futures::poll!(&mut acquiring).is_pending());
-        at_other("SETNX b w").await;
-    }
-    assert_eq!((acquiring.await, at_other("GET a").await), (Reply::Nil, Reply::text("v")));
+    let Step::Invocation(invocation) = begin(&port, &mut commands, script) else {
+        panic!("no invocation")
+    };
+    let Work::Run(program) = &invocation.work else { panic!("no program") };
+    let ((origin, turn), pacing) = (arrive(&port, &invocation, &STAYING), Pacing::default());
+    let mut attempts =
+        Attempts::new(Runner::new(&invocation, program, &pacing), &port, origin, turn);
+    let decision = attempts.decide().await.unwrap();
+    at_other("SETNX b w").await;
+    assert!(!attempts.write_in_order(&decision.copy, decision.result.unwrap().1).await.unwrap());
+    assert_eq!(at_other("EXPIRE a 5000").await, Reply::Integer(1));
+    attempts.undo_acquires().await.unwrap();
+    assert_eq!(at_other("GET a").await, Reply::text("v"));
 }
 
 #[tokio::test]

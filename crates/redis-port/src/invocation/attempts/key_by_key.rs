@@ -49,7 +49,7 @@ impl Attempts<'_> {
     }
 
     /// Acquires go first, because only they can be undone. The lowest name decides between rivals for the same keys.
-    async fn write_in_order(
+    pub(in crate::invocation) async fn write_in_order(
         &mut self,
         copy: &Transaction,
         changes: Vec<Change>,
@@ -91,7 +91,7 @@ impl Attempts<'_> {
     }
 
     /// A grant with another deadline stays: its client has repeated the command at another node, and relies on it.
-    async fn undo_acquires(&mut self) -> Result<(), Failure> {
+    pub(in crate::invocation) async fn undo_acquires(&mut self) -> Result<(), Failure> {
         let acquired @ [_, ..] = self.progress.only_acquired() else { return Ok(()) };
         let Commit { service, identity, .. } = self.commit;
         let names: Vec<_> = acquired.iter().map(|(name, _)| name.clone()).collect();
