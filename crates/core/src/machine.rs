@@ -33,6 +33,7 @@ pub(crate) mod state;
 mod tables;
 mod transaction;
 mod view;
+mod wait_graph;
 
 use crate::answer::{Answer, OperatorAction};
 use crate::change::{Action, Applied, Change, LockChange, Settled};

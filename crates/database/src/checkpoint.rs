@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tenure_runtime::Moment;
 
-use crate::backlog::BACKLOG_JITTER;
 use crate::context::Context;
+use crate::maintenance_timers::MAINTENANCE_JITTER;
 use crate::timers::TimerSubject;
 
 /// Bounds of the time between a write and the next checkpoint.
@@ -22,8 +22,8 @@ pub(crate) struct Countdown {
 
 impl Context {
     pub(crate) fn schedule_checkpoint(&self, subject: TimerSubject, countdown: Option<Countdown>) {
-        let at = self.checkpoint_at(countdown).map(|at| at + self.jitter(BACKLOG_JITTER));
-        self.backlog.checkpoints.set_subject(subject, at);
+        let at = self.checkpoint_at(countdown).map(|at| at + self.jitter(MAINTENANCE_JITTER));
+        self.maintenance.checkpoints.set_subject(subject, at);
     }
 
     /// After half of the time, so that a client that renews after a third causes none. `None`: the time is too short.

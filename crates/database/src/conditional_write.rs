@@ -14,7 +14,7 @@ use crate::context::{Context, REQUEST_TIMEOUT, read_error};
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
 use crate::record::Authorship;
-use crate::scheduler::is_overload;
+use crate::scheduler::{Flows, is_overload};
 
 /// How long after a read that found no record a write may still assume that there is none.
 pub(crate) const ABSENCE_TRUSTED_FOR: Duration = Duration::from_secs(60);
@@ -52,6 +52,7 @@ impl Context {
     /// continues.
     pub(crate) async fn write(
         &self,
+        flows: &Flows,
         write: ConditionalWrite<'_>,
         authorship_of: impl Fn(&[u8]) -> Authorship,
         mut on_timeout: impl FnMut(SubmitError),
@@ -75,12 +76,14 @@ impl Context {
                     WriteOutcome::Failed(SubmitError::Unavailable(Unready::StoreDown))
                 };
             }
-            let written = self.send(&write).await;
+            let written = self.send(flows, &write).await;
             match written {
                 Ok(Written::At(revision)) => return WriteOutcome::Written(revision),
                 Ok(Written::Conflict) if !unsettled => return WriteOutcome::Conflict,
                 Ok(Written::Conflict) => {
-                    if let Some(outcome) = self.resolve_conflict(&write, &authorship_of).await {
+                    if let Some(outcome) =
+                        self.resolve_conflict(flows, &write, &authorship_of).await
+                    {
                         return outcome;
                     }
                 }
@@ -119,11 +122,15 @@ impl Context {
     }
 
     /// Makes one attempt of a write.
-    pub(crate) async fn send(&self, write: &ConditionalWrite<'_>) -> Result<Written, StoreError> {
+    pub(crate) async fn send(
+        &self,
+        flows: &Flows,
+        write: &ConditionalWrite<'_>,
+    ) -> Result<Written, StoreError> {
         let ConditionalWrite { key, expected, .. } = *write;
         let (key, value) = (key.clone(), write.value.clone());
         let floor = write.floor.filter(|_| value.is_some());
-        let written = self.write_in_batch(KeyWrite { key, value, expected, floor }).await;
+        let written = self.write_in_batch(flows, KeyWrite { key, value, expected, floor }).await;
         if written.as_ref().is_err_and(is_overload) {
             return written;
         }
@@ -133,27 +140,44 @@ impl Context {
         written
     }
 
+    /// Makes one attempt of a write that has no floor.
+    pub(crate) async fn write_once(
+        &self,
+        flows: &Flows,
+        key: &Key,
+        value: Option<Bytes>,
+        expected: Expected,
+    ) -> Result<Written, StoreError> {
+        self.send(flows, &ConditionalWrite { key, value, expected, floor: None }).await
+    }
+
     /// Like [`Context::write`], but gives up with an unknown outcome after a timeout. Only for records whose next
     /// write has the same expected revision, whatever became of this one.
     pub(crate) async fn write_with_timeout(
         &self,
+        flows: &Flows,
         write: ConditionalWrite<'_>,
         authorship_of: impl Fn(&[u8]) -> Authorship,
     ) -> WriteOutcome {
         tokio::select! {
             biased;
-            outcome = self.write(write, authorship_of, |_| {}) => outcome,
+            outcome = self.write(flows, write, authorship_of, |_| {}) => outcome,
             () = self.sleep(SETTLE_TIMEOUT) => WriteOutcome::Unknown,
         }
     }
 
     /// Waits until a record that was read is as durable as an acknowledged write. False: it must be read again.
-    pub(crate) async fn confirm(&self, key: &Key, read: Expected) -> Result<bool, SubmitError> {
+    pub(crate) async fn confirm(
+        &self,
+        flows: &Flows,
+        key: &Key,
+        read: Expected,
+    ) -> Result<bool, SubmitError> {
         let Expected::Revision(revision) = read else { return Ok(true) };
         if self.store.is_confirmed(key, revision) {
             return Ok(true);
         }
-        let confirmed = self.store.confirm(key, revision).await;
+        let confirmed = self.scheduler.run(flows, self.store.confirm(key, revision)).await;
         self.note_response(&confirmed);
         confirmed.map_err(read_error)
     }
@@ -161,10 +185,11 @@ impl Context {
     /// After a conflict: whether an earlier attempt of this write was executed. `None`: this could not be determined.
     async fn resolve_conflict(
         &self,
+        flows: &Flows,
         write: &ConditionalWrite<'_>,
         authorship_of: &impl Fn(&[u8]) -> Authorship,
     ) -> Option<WriteOutcome> {
-        match self.get(write.key).await {
+        match self.get(flows, write.key).await {
             // A stale read returned the state before our write, which proves nothing. After a failover the state may be
             // current, but then no further attempt can succeed.
             Ok(Found::Row(row)) if is_stale(write.expected, row.revision) => {
@@ -173,7 +198,8 @@ impl Context {
             }
             Ok(Found::Row(row)) => match authorship_of(&row.value) {
                 Authorship::Ours => {
-                    let confirmed = self.confirm(write.key, Expected::Revision(row.revision)).await;
+                    let confirmed =
+                        self.confirm(flows, write.key, Expected::Revision(row.revision)).await;
                     confirmed.ok()?.then_some(WriteOutcome::Overwritten)
                 }
                 Authorship::NotOurs => Some(WriteOutcome::Conflict),

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use tenure_core::{FormatVersion, ReachedLimits, SubmitError, Unready, WallTime, limits};
 use tenure_runtime::{Moment, Runtime};
-use tenure_store::{Found, Key, KeyWrite, Reads, Store, StoreError, Written, intercept};
+use tenure_store::{Found, Key, KeyWrite, Listed, Page, Prefix, Reads, Store, StoreError, Written};
 
-use crate::backlog::Backlog;
 use crate::injected_bug::InjectedBug;
+use crate::maintenance_timers::MaintenanceTimers;
 use crate::metrics::Metrics;
 use crate::options::{Scope, Settings};
 use crate::record::{Author, BASE_FORMAT, BadRecord};
-use crate::scheduler::{Batcher, Scheduled, Scheduler, is_overload};
+use crate::scheduler::{Batcher, Flows, Scheduler, is_overload};
 use crate::status::Health;
 
 /// How long a request is tried before its caller gets an error.
@@ -26,8 +26,9 @@ const TOKENS_PER_REVISION: u64 = 16;
 
 /// The database and the runtime, with what is known of both.
 pub(crate) struct Context {
-    /// Its calls wait for their turn in the [`Scheduler`], each alone.
+    /// Calls other than watches must pass the scheduler.
     pub(crate) store: Arc<dyn Store>,
+    pub(crate) scheduler: Arc<Scheduler>,
     reads: Batcher<Key>,
     writes: Batcher<KeyWrite>,
     batch_keys_max: usize,
@@ -35,7 +36,7 @@ pub(crate) struct Context {
     write_batches_from: FormatVersion,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) scope: Scope,
-    pub(crate) backlog: Backlog,
+    pub(crate) maintenance: MaintenanceTimers,
     pub(crate) reached: Arc<ReachedLimits>,
     pub(crate) idle_locks_cached: usize,
     pub(crate) inline_tickets_max: usize,
@@ -88,10 +89,11 @@ impl Context {
             value_bytes_max: capabilities.value_bytes_max,
             writer: runtime.random(),
             health: Health::new(capabilities),
-            store: intercept(store, Arc::new(Scheduled(scheduler))),
+            store,
+            scheduler,
             runtime,
             scope,
-            backlog: Backlog::default(),
+            maintenance: MaintenanceTimers::default(),
             reached,
             idle_locks_cached: settings.idle_locks_cached,
             inline_tickets_max: settings.inline_tickets_max,
@@ -152,8 +154,8 @@ impl Context {
         Author { writer: self.writer, serial }
     }
 
-    pub(crate) async fn get(&self, key: &Key) -> Result<Found, StoreError> {
-        let found = Box::pin(self.reads.execute(key, self.batch_keys_max)).await;
+    pub(crate) async fn get(&self, flows: &Flows, key: &Key) -> Result<Found, StoreError> {
+        let found = Box::pin(self.reads.execute(flows, key, self.batch_keys_max)).await;
         if !found.as_ref().is_err_and(is_overload) {
             self.metrics.read(found.is_ok());
         }
@@ -161,9 +163,24 @@ impl Context {
         found
     }
 
+    pub(crate) async fn list(
+        &self,
+        flows: &Flows,
+        prefix: &Prefix,
+        page: Page,
+    ) -> Result<Listed, StoreError> {
+        let listed = self.scheduler.run(flows, self.store.list(prefix, page)).await;
+        self.note_response(&listed);
+        listed
+    }
+
     /// Sends a write once, together with others that are ready.
-    pub(crate) async fn write_in_batch(&self, write: KeyWrite) -> Result<Written, StoreError> {
-        Box::pin(self.writes.execute(&write, self.batch_writes_max())).await
+    pub(crate) async fn write_in_batch(
+        &self,
+        flows: &Flows,
+        write: KeyWrite,
+    ) -> Result<Written, StoreError> {
+        Box::pin(self.writes.execute(flows, &write, self.batch_writes_max())).await
     }
 
     pub(crate) fn batch_writes_max(&self) -> usize {

@@ -15,7 +15,6 @@ use crate::feed::Feed;
 use crate::locks::Locks;
 use crate::options::{Options, Settings};
 use crate::rows::Rows;
-use crate::scheduler::Lane;
 use crate::sessions::Sessions;
 use crate::timers::{TimerSubject, Timers};
 use crate::watcher::Watcher;
@@ -33,7 +32,7 @@ const TIMERS_AT_ONCE_MAX: usize = 64;
 /// 1. In `Locks`: `planned`, `nesting`, `entries`, the state or the machine of one lock, `index`.
 /// 2. In `Sessions`: the `keep_alive_mutex` of one session, `entries`, the state of one session, `live`.
 /// 3. In `Rows`: the mutex of one key, then either `index` or `cache`.
-/// 4. `Timers`, `Feed`, `Work`.
+/// 4. `Timers`, `Feed`, `Flows`.
 ///
 /// A mutex of `Locks` is never held while a mutex of `Sessions` or `Rows` is taken, nor the other way round.
 /// `keep_alive_mutex` and the mutex of a key are held during a write to the database and are asynchronous. All others
@@ -97,8 +96,7 @@ impl Coordinator {
             TimerSubject::Lock(name) => self.locks.update_and_wake(&name, |_| ()),
             TimerSubject::Session(id) => {
                 let coordinator = self.clone();
-                let check = async move { coordinator.check_session_end(id).await };
-                self.context.spawn(Lane::EXPIRY.run(check));
+                self.context.spawn(async move { coordinator.check_session_end(id).await });
             }
         }
     }

@@ -5,6 +5,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_core::job::{Job, NamedJob};
@@ -15,18 +16,19 @@ use tenure_core::{
     SessionView, Sort, Stats, SubmitError, TableName, TableView, TablesView, Token, Usage,
     WallTime,
 };
-use tenure_store::{Cursor, Page as StorePage, Prefix, Store};
+use tenure_store::{Cursor, Store, StoreError, Topic};
 use tokio::sync::watch;
 
+use crate::context::read_error;
 use crate::coordinator::Coordinator;
 use crate::error::OpenError;
 use crate::feed::Subscription;
 use crate::injected_bug::InjectedBug;
-use crate::locks::outcome::Reply;
-use crate::locks::record::LOCKS;
+use crate::locks::stored::record::LOCKS;
+use crate::locks::worker::outcome::Reply;
 use crate::metrics::Metrics;
 use crate::options::{Options, Scope, Settings};
-use crate::scheduler::Lane;
+use crate::scheduler::{Flow, Flows};
 use crate::sessions::SessionStatus;
 use crate::sessions::record::SESSIONS;
 use crate::status::DatabaseStatus;
@@ -35,6 +37,7 @@ use crate::status::DatabaseStatus;
 #[derive(Clone)]
 pub struct Database {
     coordinator: Arc<Coordinator>,
+    key: Option<KeyName>,
     // Shared by the handles only, not by background tasks: when the last handle is dropped, the tasks end.
     _shutdown: Arc<ShutdownOnDrop>,
 }
@@ -70,46 +73,66 @@ impl Database {
             let format_version = options.format_version;
             let coordinator = Arc::new(Coordinator::new(options, settings));
             coordinator.context.open_meta(format_version).await?;
-            match coordinator.context.scope {
+            let Coordinator { context, watcher, feed, .. } = &*coordinator;
+            match context.scope {
                 Scope::All => {
-                    let from = coordinator.watcher.read_everything().await?;
-                    coordinator.feed.restart(from.clone(), coordinator.context.wall());
-                    let Coordinator { context, watcher, .. } = &*coordinator;
-                    let (watch, check) =
-                        (watcher.clone().watch_everything(from), watcher.clone().check_database());
-                    let maintenance = coordinator.clone().run_maintenance();
-                    context.spawn_until_stopped(Lane::RESYNC.run(watch));
-                    context.spawn_until_stopped(Lane::HEALTH.run(check));
-                    context.spawn_until_stopped(Lane::MAINTENANCE.run(maintenance));
+                    let changes = watcher.read_everything().await?;
+                    watcher.restart_feed();
+                    context.spawn_until_stopped(watcher.clone().watch_everything(changes));
+                    context.spawn_until_stopped(watcher.clone().check_database());
+                    context.spawn_until_stopped(coordinator.clone().run_maintenance());
                 }
-                Scope::Own => {
-                    let prefix = Prefix::new("").expect("the empty prefix is one");
-                    let page = StorePage { after: None, limit: 1 };
-                    let from = coordinator.context.store.list(&prefix, page).await?.cursor;
-                    coordinator.feed.restart(from, coordinator.context.wall());
-                }
+                Scope::Own => feed.restart(watcher.current_cursor().await?, context.wall()),
             }
             coordinator.context.spawn_until_stopped(coordinator.clone().run_timers());
             let _shutdown = Arc::new(ShutdownOnDrop(coordinator.clone()));
-            Ok(Database { coordinator, _shutdown })
+            Ok(Database { coordinator, key: None, _shutdown })
         })
+    }
+
+    /// A handle whose reads, lists and messages take turns with those of other API keys. Commands name their own key.
+    pub fn for_key(&self, key: Option<KeyName>) -> Database {
+        Database { key, ..self.clone() }
+    }
+
+    fn flows(&self, flow: Flow) -> Flows {
+        Flow { key: self.key.clone(), ..flow }.into()
     }
 
     /// Executes a command and returns after its changes are committed. Dropping the future does not cancel the
     /// command.
     pub fn submit(&self, command: Command) -> BoxFuture<'_, Result<Reply, SubmitError>> {
-        Box::pin(self.coordinator.submit(command))
+        let flows = self.coordinator.locks.flow_of(&command).into();
+        Box::pin(async move { self.coordinator.submit(&flows, command).await })
+    }
+
+    /// Executes a keep-alive that no other work waits for. It may be delayed by about 250 ms, to share a write with others.
+    pub fn keep_alive_periodically(
+        &self,
+        session: SessionHandle,
+    ) -> BoxFuture<'_, Result<Reply, SubmitError>> {
+        let command = Command::KeepAlive { session };
+        Box::pin(async move {
+            match self.coordinator.sessions.wait_for_round(&session).await {
+                Some(flow) => self.coordinator.submit(&flow.into(), command).await,
+                None => self.submit(command).await,
+            }
+        })
     }
 
     /// Executes a command in the background and ignores the answer.
     pub fn submit_later(&self, command: Command) {
         let coordinator = self.coordinator.clone();
-        self.coordinator.context.spawn(async move { drop(coordinator.submit(command).await) });
+        let flows = coordinator.locks.flow_of(&command).into();
+        self.coordinator
+            .context
+            .spawn(async move { drop(coordinator.submit(&flows, command).await) });
     }
 
     /// One lock, read from the database.
     pub fn lock<'a>(&'a self, name: &'a LockName) -> BoxFuture<'a, Result<LockView, SubmitError>> {
-        Box::pin(self.coordinator.locks.lock_view(name))
+        let flows = self.flows(Flow::READ);
+        Box::pin(async move { self.coordinator.locks.lock_view(&flows, name).await })
     }
 
     /// Whether a lock is available, or what is in the way. Remaining times are upper bounds.
@@ -155,7 +178,8 @@ impl Database {
         &'a self,
         name: &'a LockName,
     ) -> BoxFuture<'a, Result<Option<Arc<Job>>, SubmitError>> {
-        Box::pin(self.coordinator.locks.job(name))
+        let flows = self.flows(Flow::READ);
+        Box::pin(async move { self.coordinator.locks.job(&flows, name).await })
     }
 
     /// The next page of jobs, as far as they were observed.
@@ -209,7 +233,8 @@ impl Database {
         &'a self,
         hash: &'a [u8; 32],
     ) -> BoxFuture<'a, Result<Vec<LockName>, SubmitError>> {
-        Box::pin(self.coordinator.names_of_lease(None, hash))
+        let flows = self.flows(Flow::READ);
+        Box::pin(async move { self.coordinator.names_of_lease(&flows, None, hash).await })
     }
 
     /// The same for a lease of the lock `name`. Reads no other record to find it, and returns `name` if it is unknown.
@@ -218,7 +243,8 @@ impl Database {
         name: &'a LockName,
         hash: &'a [u8; 32],
     ) -> BoxFuture<'a, Result<Vec<LockName>, SubmitError>> {
-        Box::pin(self.coordinator.names_of_lease(Some(name), hash))
+        let flows = self.flows(Flow::READ);
+        Box::pin(async move { self.coordinator.names_of_lease(&flows, Some(name), hash).await })
     }
 
     /// A session, or `None` if it has ended.
@@ -226,7 +252,8 @@ impl Database {
         &self,
         id: SessionId,
     ) -> BoxFuture<'_, Result<Option<SessionView>, SubmitError>> {
-        Box::pin(self.coordinator.session_view(id))
+        let flows = self.flows(Flow::READ);
+        Box::pin(async move { self.coordinator.session_view(&flows, id).await })
     }
 
     /// Whether a session has ended. A session without a keep-alive for its whole TTL is ended by this call.
@@ -234,10 +261,9 @@ impl Database {
         Box::pin(async move {
             let sessions = &self.coordinator.sessions;
             let is_of_port = sessions.view(id).is_some_and(|it| it.key == KeyName::of_redis_port());
-            let status = match is_of_port {
-                true => Lane::of_redis_port().run(sessions.status(id)).await?,
-                false => sessions.status(id).await?,
-            };
+            let flows =
+                if is_of_port { Flow::of_redis_port().into() } else { self.flows(Flow::READ) };
+            let status = sessions.status(&flows, id).await?;
             let has_bug = self.coordinator.context.has(InjectedBug::TakesLivingForDead);
             Ok(has_bug || matches!(status, SessionStatus::Ended(..)))
         })
@@ -266,7 +292,7 @@ impl Database {
         handle: &'a SessionHandle,
     ) -> BoxFuture<'a, Result<Result<(), SessionEnd>, SubmitError>> {
         Box::pin(async move {
-            let known = self.coordinator.sessions.check(handle).await?;
+            let known = self.coordinator.sessions.check(&self.flows(Flow::READ), handle).await?;
             Ok(if self.coordinator.context.has(InjectedBug::TakesDeadForLiving) {
                 Ok(())
             } else {
@@ -287,12 +313,12 @@ impl Database {
         name: &'a LockName,
         token: Token,
     ) -> BoxFuture<'a, Result<(bool, Option<Token>), SubmitError>> {
-        Box::pin(self.coordinator.locks.check(name, token))
+        Box::pin(self.coordinator.locks.check(name, token, self.key.clone()))
     }
 
     /// The API keys that were created at run time.
     pub fn keys(&self) -> BoxFuture<'_, Result<Vec<KeyRecord>, SubmitError>> {
-        Box::pin(Lane::API_KEYS.run(self.coordinator.keys()))
+        Box::pin(self.coordinator.keys())
     }
 
     /// All grants in order of their tokens, as far as they were observed.
@@ -310,11 +336,9 @@ impl Database {
         &'a self,
         name: &'a RowName,
     ) -> BoxFuture<'a, Result<Option<RowView>, SubmitError>> {
-        let read = self.coordinator.rows.row_view(name);
-        match *name.table() == TableName::of_redis_port() {
-            true => Box::pin(Lane::of_redis_port().run(read)),
-            false => Box::pin(read),
-        }
+        let is_of_port = *name.table() == TableName::of_redis_port();
+        let flows = if is_of_port { Flow::of_redis_port().into() } else { self.flows(Flow::READ) };
+        Box::pin(async move { self.coordinator.rows.row_view(&flows, name).await })
     }
 
     /// A page of rows, read from the database.
@@ -322,7 +346,8 @@ impl Database {
         &'a self,
         page: &'a RowsPage<'a>,
     ) -> BoxFuture<'a, Result<RowsView, SubmitError>> {
-        Box::pin(self.coordinator.row_views(page))
+        let flows = self.flows(Flow::LIST);
+        Box::pin(async move { self.coordinator.row_views(&flows, page).await })
     }
 
     /// A table, or `None` if it does not exist. A program without a server reads all its rows.
@@ -330,7 +355,8 @@ impl Database {
         &'a self,
         name: &'a TableName,
     ) -> BoxFuture<'a, Result<Option<TableView>, SubmitError>> {
-        Box::pin(self.coordinator.table_view(name))
+        let flows = self.flows(Flow::LIST);
+        Box::pin(async move { self.coordinator.table_view(&flows, name).await })
     }
 
     /// Tables after `after`. A server counts the rows that it has observed; a program reads all of them.
@@ -339,7 +365,8 @@ impl Database {
         after: Option<&'a TableName>,
         limit: usize,
     ) -> BoxFuture<'a, Result<TablesView, SubmitError>> {
-        Box::pin(self.coordinator.rows.table_views(after, limit))
+        let flows = self.flows(Flow::LIST);
+        Box::pin(async move { self.coordinator.rows.table_views(&flows, after, limit).await })
     }
 
     /// The tables that clients cannot reach directly, as far as they were observed.
@@ -426,12 +453,21 @@ impl Database {
         Box::pin(async move {
             match self.coordinator.context.scope {
                 Scope::All => Ok(self.cursor()),
-                Scope::Own => self.coordinator.watcher.current_cursor().await,
+                Scope::Own => self.coordinator.watcher.current_cursor().await.map_err(read_error),
             }
         })
     }
 
-    /// The database itself, for messages. Its calls count as new work.
+    /// Sends a message through the database.
+    pub async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
+        let context = &self.coordinator.context;
+        context
+            .scheduler
+            .run(&self.flows(Flow::MESSAGE), context.store.publish(topic, message))
+            .await
+    }
+
+    /// The database itself, for subscriptions to messages.
     pub fn store(&self) -> Arc<dyn Store> {
         self.coordinator.context.store.clone()
     }
@@ -472,7 +508,7 @@ impl Database {
     /// deleting old sessions, for 1 s at most.
     pub async fn stop(&self) {
         self.coordinator.sessions.finish_sweeps().boxed().await;
-        Lane::MAINTENANCE.run(self.coordinator.write_last_checkpoints()).boxed().await;
+        self.coordinator.write_last_checkpoints().boxed().await;
         self.coordinator.stop();
     }
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use tenure_core::{Change, LockView, Revision, Row, SessionEnd, SessionId};
 use tenure_store::Key;
 
-use crate::locks::content::{RecordContent, pages_of};
-use crate::locks::page::{PAGES, PageId, PageRecord, TicketPage};
-use crate::locks::record::{LockRecord, lock_of};
+use crate::locks::stored::content::{RecordContent, pages_of};
+use crate::locks::stored::page::{PAGES, PageId, PageRecord, TicketPage};
+use crate::locks::stored::record::{LockRecord, lock_of};
 use crate::rows::record::row_written;
 use crate::sessions::record::{SessionRecord, session_of};
 

@@ -9,7 +9,7 @@
 //! 1. [`Database::submit`] passes the command to the part that owns its record: `locks`, `sessions` or `rows`.
 //! 2. Each lock has one *worker*. It takes the commands that have arrived, in their order, as one batch. A command stays in
 //!    that queue if its caller disconnects.
-//! 3. The worker decodes the last known record into a small state machine and applies the batch (`locks/decide.rs`, a pure
+//! 3. The worker decodes the last known record into a small state machine and applies the batch (`locks/worker/decide.rs`, a pure
 //!    function).
 //! 4. It writes the result on the condition that the record is unchanged. After a conflict it reads and decides again. A write
 //!    without a response is repeated until its outcome is known (`conditional_write.rs`).
@@ -28,8 +28,8 @@
 //!
 //! # Overload
 //!
-//! Each call of the database belongs to a *lane*: a class of work, an activity and an API key. The `scheduler` decides by lanes
-//! which call runs next, and a worker fills its batch from all lanes. Background work waits in the `backlog`.
+//! Each call of the database belongs to a *flow*: a class of work, an activity and an API key. The `scheduler` decides by flows
+//! which call runs next, and a worker fills its batch from all flows. Background work waits for its `maintenance_timers`.
 //!
 //! # Changes
 //!
@@ -45,7 +45,6 @@ compile_error!(
 );
 
 mod answers;
-mod backlog;
 mod checkpoint;
 mod conditional_write;
 mod context;
@@ -57,6 +56,7 @@ mod injected_bug;
 #[cfg(feature = "injected-bugs")]
 mod inspect;
 mod locks;
+mod maintenance_timers;
 mod meta;
 mod metrics;
 mod options;
@@ -75,11 +75,10 @@ pub use feed::{Event, Subscription};
 pub use injected_bug::InjectedBug;
 #[cfg(feature = "injected-bugs")]
 pub use inspect::{Inspected, Inspector};
-pub use locks::outcome::{Outcome, Reply};
+pub use locks::worker::outcome::{Outcome, Reply};
 pub use metrics::Metrics;
 #[cfg(feature = "injected-bugs")]
 pub use options::Settings;
 pub use options::{Observer, Options, Scope};
-pub use scheduler::{is_overload, on_behalf_of};
-pub use sessions::rounds::as_periodic;
+pub use scheduler::is_overload;
 pub use status::DatabaseStatus;

@@ -1,37 +1,12 @@
 //! Locks: one record each, written by one worker at a time.
 
-mod confirmation;
-pub(crate) mod content;
+pub(crate) mod cache;
 mod contention;
-mod counts;
-mod deadlock;
-pub(crate) mod decide;
-pub(crate) mod entry;
-mod eviction;
-mod grant_dates;
-mod idle;
-mod index;
-mod layout;
-mod lists;
-mod metadata;
-pub(crate) mod multi_lock;
-pub(crate) mod multi_lock_step;
-mod nesting;
-mod observed_deadlines;
-pub(crate) mod outcome;
-pub(crate) mod page;
-mod paging;
-mod pending;
-mod presence;
-pub(crate) mod record;
-mod record_reader;
-pub(crate) mod renewal;
 mod request_worker;
-mod resync;
-pub(crate) mod snapshot;
+pub(crate) mod several;
+pub(crate) mod stored;
 mod views;
-mod watch;
-mod worker;
+pub(crate) mod worker;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -43,15 +18,16 @@ use tenure_core::{Command, LockName, RecordState, SessionId, SubmitError, Target
 use tokio::sync::oneshot;
 
 use crate::context::Context;
-use crate::locks::entry::{Disconnect, EntryState, LockEntry, PendingCommand};
-use crate::locks::index::LockIndex;
-use crate::locks::multi_lock_step::MultiLockStep;
-use crate::locks::outcome::Reply;
-use crate::locks::pending::PENDING_MAX;
+use crate::locks::cache::entry::{Disconnect, EntryState, LockEntry, PendingCommand};
+use crate::locks::cache::index::LockIndex;
 use crate::locks::request_worker::RequestWorker;
-use crate::locks::{deadlock::PlannedParticipants, nesting::OwnerNesting};
+use crate::locks::several::deadlock::PlannedStates;
+use crate::locks::several::nesting::Nesting;
+use crate::locks::several::step::MultiLockStep;
+use crate::locks::worker::outcome::Reply;
+use crate::locks::worker::pending::PENDING_MAX;
 use crate::options::Scope;
-use crate::scheduler::Lane;
+use crate::scheduler::Flow;
 use crate::sessions::Sessions;
 use crate::timers::Timers;
 
@@ -70,8 +46,8 @@ pub(crate) struct Locks {
     cached: Timers<LockName>,
     /// The number of the last resync.
     resync: AtomicU32,
-    planned: Mutex<PlannedParticipants>,
-    nesting: Mutex<OwnerNesting>,
+    planned: Mutex<PlannedStates>,
+    nesting: Mutex<Nesting>,
 }
 
 impl Locks {
@@ -138,7 +114,7 @@ impl Locks {
     }
 
     /// The last known state of a lock; empty if there is none.
-    fn observed_state(&self, name: &LockName) -> Arc<RecordState> {
+    pub(crate) fn observed_state(&self, name: &LockName) -> Arc<RecordState> {
         self.known_entry(name)
             .map(|entry| entry.state.lock().summary.state.clone())
             .unwrap_or_default()
@@ -172,9 +148,9 @@ impl Locks {
         self.timers.set(&entry.name, state.next_wakeup(self.context.scope == Scope::All));
     }
 
-    /// The lane in which a command waits for its lock and for the database.
-    pub(crate) fn lane_of(&self, command: &Command) -> Lane {
-        Lane::of_command(command, |target| match target {
+    /// The flow in which a command waits for its lock and for the database.
+    pub(crate) fn flow_of(&self, command: &Command) -> Flow {
+        Flow::of_command(command, |target| match target {
             Target::Lease(hash) => self.index.lock().has_lease(hash),
             Target::Session(handle) => self.sessions.live.lock().key_of(handle.id).is_some(),
         })
@@ -196,15 +172,25 @@ impl Locks {
         command: Command,
         step: Option<MultiLockStep>,
     ) -> Result<Reply, SubmitError> {
-        let lane = match (&command, &step) {
-            // It only makes the worker read or write the record, for the caller.
-            (Command::Tick, None) => Lane::current().unwrap_or(Lane::READ),
-            _ => self.lane_of(&command),
-        };
+        self.submit_in(self.flow_of(&command), name, command, step).await
+    }
+
+    /// Makes the worker look at the record and at all its sessions.
+    async fn tick(self: &Arc<Self>, flow: Flow, name: &LockName) -> Result<Reply, SubmitError> {
+        self.submit_in(flow, name, Command::Tick, None).await
+    }
+
+    async fn submit_in(
+        self: &Arc<Self>,
+        flow: Flow,
+        name: &LockName,
+        command: Command,
+        step: Option<MultiLockStep>,
+    ) -> Result<Reply, SubmitError> {
         let (sender, receiver) = oneshot::channel();
         let pending =
             PendingCommand { command, step, received_at: self.context.now(), reply: Some(sender) };
-        let (entry, is_accepted) = self.update(name, |state| state.accept(lane, pending));
+        let (entry, is_accepted) = self.update(name, |state| state.accept(flow, pending));
         if !is_accepted {
             self.context.reached.count("lock_commands", PENDING_MAX);
             return Err(SubmitError::Unavailable(Unready::Overloaded));
@@ -224,25 +210,23 @@ impl Locks {
     /// Writes the record with its current logical time, unless another write comes first.
     pub(crate) async fn write_checkpoint(self: &Arc<Self>, name: &LockName) {
         self.update(name, |state| state.needs_checkpoint = true);
-        let _ = self.submit_to_lock(name, Command::Tick).await;
+        let _ = self.tick(Flow::MAINTENANCE, name).await;
     }
 
-    /// Releases what an ended session has at one lock. Returns the numbers of released grants and cancelled waits.
-    pub(crate) async fn release_session_at(
-        self: &Arc<Self>,
-        name: &LockName,
-        id: SessionId,
-    ) -> (usize, usize) {
-        let count = |name: &LockName| {
-            let state = self.observed_state(name);
-            let tickets = state.tickets().iter().filter(|ticket| ticket.session() == Some(id));
-            let grants = tickets.clone().filter(|ticket| ticket.is_granted()).count();
-            (grants, tickets.count() - grants)
-        };
-        let before = count(name);
-        // A batch with this command checks all sessions of the record.
-        let _ = self.submit_to_lock(name, Command::Tick).await;
-        let after = count(name);
-        (before.0.saturating_sub(after.0), before.1.saturating_sub(after.1))
+    /// Releases the locks of an ended session. Returns the numbers of its grants and of its waits.
+    pub(crate) async fn release_session(self: &Arc<Self>, id: SessionId) -> (usize, usize) {
+        let names = self.index.lock().locks_of_session(id);
+        let mut requests = BTreeMap::new();
+        for state in names.iter().map(|name| self.observed_state(name)) {
+            for ticket in state.tickets().iter().filter(|ticket| ticket.session() == Some(id)) {
+                *requests.entry(ticket.lease()).or_insert(true) &= ticket.is_granted();
+            }
+        }
+        for name in &names {
+            // After a failure, the next batch of the lock does it.
+            let _ = self.tick(Flow::EXPIRY, name).await;
+        }
+        let grants = requests.values().filter(|is_granted| **is_granted).count();
+        (grants, requests.len() - grants)
     }
 }

@@ -7,6 +7,7 @@ use tenure_store::{Expected, Found, Key, StoreError, Written};
 use crate::context::{Context, REQUEST_TIMEOUT, unreadable_record};
 use crate::error::OpenError;
 use crate::record::{BASE_FORMAT, BadRecord, decode, encode_in, format_of};
+use crate::scheduler::Flow;
 
 pub(crate) const META: &str = "meta";
 
@@ -48,7 +49,8 @@ impl Context {
         let (key, started_at) = (meta_key(), self.now());
         loop {
             let is_last_attempt = self.now().since(started_at) >= REQUEST_TIMEOUT;
-            let (stored, expected) = Meta::of(self.get(&key).await?).map_err(open_error)?;
+            let (stored, expected) =
+                Meta::of(self.get(&Flow::READ.into(), &key).await?).map_err(open_error)?;
             let meta = Meta::after_start(stored, setting);
             if stored == Some(meta)
                 || self.store.write_if(&key, Some(meta.encode()), expected).await?

@@ -31,6 +31,7 @@ use crate::rows::index::RowIndex;
 use crate::rows::key_mutexes::KeyMutexes;
 use crate::rows::record::{RowContent, RowRecord, change_of, row_key};
 use crate::rows::snapshot::RowSnapshot;
+use crate::scheduler::Flows;
 use crate::sessions::{SessionError, SessionStatus, Sessions};
 use crate::timers::Timers;
 
@@ -76,10 +77,14 @@ impl Rows {
     }
 
     /// Writes or deletes a row.
-    pub(crate) async fn write_row(&self, write: &WriteRow) -> Result<Answer, SubmitError> {
+    pub(crate) async fn write_row(
+        &self,
+        flows: &Flows,
+        write: &WriteRow,
+    ) -> Result<Answer, SubmitError> {
         let write = &*self.with_injected_bug(write);
         if let Put::Value { session: Some(handle), .. } = &write.put {
-            match self.sessions.ensure_alive(handle).await {
+            match self.sessions.ensure_alive(flows, handle).await {
                 Ok(_) => {}
                 Err(SessionError::Ended(end)) => return Ok(refused(Refusal::SessionEnded(end))),
                 Err(SessionError::Submit(error)) => return Err(error),
@@ -88,15 +93,15 @@ impl Rows {
         let (started_at, key) = (self.context.now(), row_key(&write.name));
         let mut seen = match self.cached_row(write, &key) {
             Some(seen) => seen,
-            None => self.read_row(&key).await?,
+            None => self.read_row(flows, &key).await?,
         };
         while self.context.now().since(started_at) < REQUEST_TIMEOUT {
-            seen = match self.try_write(write, &key, &seen).await? {
+            seen = match self.try_write(flows, write, &key, &seen).await? {
                 WriteAttempt::Answered(answer) => return Ok(answer),
                 WriteAttempt::Confirmed(seen) => seen,
                 WriteAttempt::Retry => {
                     self.context.sleep(self.context.jitter(CONFLICT_RETRY_DELAY)).await;
-                    self.read_row(&key).await?
+                    self.read_row(flows, &key).await?
                 }
             };
         }
@@ -115,13 +120,14 @@ impl Rows {
 
     async fn try_write(
         &self,
+        flows: &Flows,
         write: &WriteRow,
         key: &Key,
         seen: &RowSnapshot,
     ) -> Result<WriteAttempt, SubmitError> {
-        if let Some(id) = self.ended_session_of(seen.row()).await? {
+        if let Some(id) = self.ended_session_of(flows, seen.row()).await? {
             // The row ended with its session. Its deletion is a change of its own.
-            self.end_row(key, id).await?;
+            self.end_row(flows, key, id).await?;
             return Ok(WriteAttempt::Retry);
         }
         let has_bug = self.context.has(InjectedBug::ForgetsRevisions) && seen.row().is_none();
@@ -132,25 +138,26 @@ impl Rows {
         };
         let content = match write.rule(seen.row(), revision) {
             Ok(RowDecision::Repeated(written)) => {
-                let answered = self.answer_if_durable(key, seen, Answer::Written(written)).await;
+                let answered =
+                    self.answer_if_durable(flows, key, seen, Answer::Written(written)).await;
                 return answered.map_err(|_| SubmitError::Unknown);
             }
             // A rejection writes nothing, so no condition proves that the row was read correctly.
-            Err(_) if !seen.is_fresh => return self.confirm(key, seen).await,
+            Err(_) if !seen.is_fresh => return self.confirm(flows, key, seen).await,
             // No row has this revision: the caller asks for the current one, to rely on what it has read.
             Err(refusal) if write.condition == Condition::At(Revision(0)) => {
-                return self.answer_if_durable(key, seen, refused(refusal)).await;
+                return self.answer_if_durable(flows, key, seen, refused(refusal)).await;
             }
             Err(refusal) => return Ok(WriteAttempt::Answered(refused(refusal))),
             // The floor of an absent record may be outdated, too.
             Ok(RowDecision::Write(Some(_))) if !seen.is_fresh && seen.record.is_none() => {
-                return self.confirm(key, seen).await;
+                return self.confirm(flows, key, seen).await;
             }
             Ok(RowDecision::Write(Some(row))) => RowContent::Row(row),
             Ok(RowDecision::Write(None)) => RowContent::deleted(seen.row(), revision),
         };
         let created = seen.row().is_none();
-        match self.put_row(key, seen, content, true).await {
+        match self.put_row(flows, key, seen, content, true).await {
             WriteOutcome::Written(_) | WriteOutcome::Overwritten => {
                 Ok(WriteAttempt::Answered(Answer::Written(RowWritten { revision, created })))
             }
@@ -162,19 +169,25 @@ impl Rows {
 
     async fn answer_if_durable(
         &self,
+        flows: &Flows,
         key: &Key,
         seen: &RowSnapshot,
         answer: Answer,
     ) -> Result<WriteAttempt, SubmitError> {
-        let is_durable = self.context.confirm(key, seen.expected).await?;
+        let is_durable = self.context.confirm(flows, key, seen.expected).await?;
         Ok(if is_durable { WriteAttempt::Answered(answer) } else { WriteAttempt::Retry })
     }
 
     /// Where reads may be stale: writes the record unchanged, on the condition that it is as it was read.
-    async fn confirm(&self, key: &Key, seen: &RowSnapshot) -> Result<WriteAttempt, SubmitError> {
+    async fn confirm(
+        &self,
+        flows: &Flows,
+        key: &Key,
+        seen: &RowSnapshot,
+    ) -> Result<WriteAttempt, SubmitError> {
         let record = seen.record.as_ref().map(|record| record.content.clone());
         let content = record.unwrap_or_else(|| RowContent::deleted(None, Revision::default()));
-        match self.put_row(key, seen, content.clone(), false).await {
+        match self.put_row(flows, key, seen, content.clone(), false).await {
             WriteOutcome::Written(revision) => {
                 let record = Some(RowRecord {
                     authors: seen.authors(),
@@ -196,19 +209,20 @@ impl Rows {
     /// Confirms a row, or reads it again if it has changed.
     async fn confirmed_row(
         &self,
+        flows: &Flows,
         key: &Key,
         seen: &RowSnapshot,
     ) -> Result<RowSnapshot, SubmitError> {
-        match self.confirm(key, seen).await? {
+        match self.confirm(flows, key, seen).await? {
             WriteAttempt::Confirmed(seen) => Ok(seen),
-            WriteAttempt::Answered(_) | WriteAttempt::Retry => self.read_row(key).await,
+            WriteAttempt::Answered(_) | WriteAttempt::Retry => self.read_row(flows, key).await,
         }
     }
 
-    async fn read_row(&self, key: &Key) -> Result<RowSnapshot, SubmitError> {
+    async fn read_row(&self, flows: &Flows, key: &Key) -> Result<RowSnapshot, SubmitError> {
         let is_fresh =
             !self.context.reads_may_be_stale || self.context.has(InjectedBug::TrustsOldReads);
-        match self.context.get(key).await.map_err(read_error)? {
+        match self.context.get(flows, key).await.map_err(read_error)? {
             Found::Absent { floor } => {
                 Ok(RowSnapshot { expected: Expected::Absent, order: floor, record: None, is_fresh })
             }
@@ -229,6 +243,7 @@ impl Rows {
     /// Writes the record of a row in place of `seen`. `is_change`: whether readers of changes see it.
     async fn put_row(
         &self,
+        flows: &Flows,
         key: &Key,
         seen: &RowSnapshot,
         content: RowContent,
@@ -256,8 +271,10 @@ impl Rows {
         }
         let (expected, floor) = (seen.expected, Some(seen.order));
         let write = ConditionalWrite { key, value: Some(value), expected, floor };
-        let outcome =
-            self.context.write_with_timeout(write, |bytes| author.authorship_in(bytes)).await;
+        let outcome = self
+            .context
+            .write_with_timeout(flows, write, |bytes| author.authorship_in(bytes))
+            .await;
         if let WriteOutcome::Written(revision) = outcome {
             self.observe_decoded(key, revision, &record);
             let (expected, order) = (Expected::Revision(revision), revision.order());
@@ -280,9 +297,14 @@ impl Rows {
     }
 
     /// The session that a row is bound to, if that has ended.
-    async fn ended_session_of(&self, row: Option<&Row>) -> Result<Option<SessionId>, SubmitError> {
+    async fn ended_session_of(
+        &self,
+        flows: &Flows,
+        row: Option<&Row>,
+    ) -> Result<Option<SessionId>, SubmitError> {
         let Some(id) = row.and_then(|row| row.session) else { return Ok(None) };
-        let is_over = matches!(self.sessions.fresh_status(id).await?, SessionStatus::Ended(..));
+        let is_over =
+            matches!(self.sessions.fresh_status(flows, id).await?, SessionStatus::Ended(..));
         Ok(is_over.then_some(id))
     }
 

@@ -4,7 +4,7 @@
 mod batch_queue;
 mod batchable;
 mod batcher;
-mod lane;
+mod flow;
 mod queue;
 
 use std::sync::Arc;
@@ -16,15 +16,14 @@ use futures::future::select_all;
 use parking_lot::Mutex;
 use tenure_core::ReachedLimits;
 use tenure_runtime::{Moment, Runtime};
-use tenure_store::{Interceptor, Request, StoreError};
+use tenure_store::StoreError;
 use tokio::sync::oneshot;
 
 pub(crate) use batcher::Batcher;
-pub use lane::on_behalf_of;
-pub(crate) use lane::{Activity, Lane, Work};
-use queue::{CallQueue, Place, QUEUED_MAX};
+pub(crate) use flow::{Activity, Flow, Flows};
+use queue::{CallOrder, CallQueue, QUEUED_MAX};
 
-/// How long a call waits for its turn.
+/// How long a call waits for its slot.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 const OVERLOADED: &str = "too many requests wait for it";
 
@@ -42,23 +41,20 @@ pub(crate) struct Scheduler {
     successes: AtomicU64,
 }
 
-/// Makes each request of a store wait for its turn.
-pub(crate) struct Scheduled(pub(crate) Arc<Scheduler>);
-
-/// A call that needs a turn.
-struct Call {
-    work: Arc<Work>,
-    place: Place,
+/// A call that needs a slot.
+struct Call<'a> {
+    flows: &'a Flows,
+    order: CallOrder,
     deadline: Moment,
     /// Of all calls, when this one arrived.
     successes: u64,
 }
 
-/// A call that waits in one lane, or runs. Dropping it ends either.
-struct Turn {
+/// A call that waits in one flow, or runs. Dropping it ends either.
+struct CallSlot {
     scheduler: Arc<Scheduler>,
-    lane: Lane,
-    place: Place,
+    flow: Flow,
+    order: CallOrder,
 }
 
 impl Scheduler {
@@ -71,17 +67,25 @@ impl Scheduler {
         Scheduler { runtime, reached, calls_max, queue, last_number: 0.into(), successes: 0.into() }
     }
 
-    fn call(&self, request: Request<'_>) -> Call {
-        let work = Work::current().unwrap_or_else(|| Work::new(vec![Lane::of_request(request)]));
-        let number = self.last_number.fetch_add(1, Relaxed);
-        let place = (work.rank(request, number), number);
-        let successes = self.successes.load(Relaxed);
-        Call { work, place, deadline: self.runtime.now() + WAIT_MAX, successes }
+    /// Makes a call that is in no batch.
+    pub(crate) async fn run<T>(
+        self: &Arc<Self>,
+        flows: &Flows,
+        call: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, StoreError> {
+        self.slot(&self.call(flows, false)).await?.run(call).await
     }
 
-    async fn turn(self: &Arc<Self>, call: &Call) -> Result<Turn, StoreError> {
-        match self.runtime.until(call.deadline, self.wait(&call.work, call.place)).await {
-            Some(Some(turn)) => return Ok(turn),
+    fn call<'a>(&self, flows: &'a Flows, is_write: bool) -> Call<'a> {
+        let number = self.last_number.fetch_add(1, Relaxed);
+        let order = (flows.rank(is_write, number), number);
+        let successes = self.successes.load(Relaxed);
+        Call { flows, order, deadline: self.runtime.now() + WAIT_MAX, successes }
+    }
+
+    async fn slot(self: &Arc<Self>, call: &Call<'_>) -> Result<CallSlot, StoreError> {
+        match self.runtime.until(call.deadline, self.wait(call.flows, call.order)).await {
+            Some(Some(slot)) => return Ok(slot),
             Some(None) => self.reached.count("database_queue", QUEUED_MAX),
             None if self.successes.load(Relaxed) == call.successes => {
                 return Err(StoreError::Unavailable("earlier requests get no response".into()));
@@ -91,47 +95,36 @@ impl Scheduler {
         Err(StoreError::Unavailable(OVERLOADED.into()))
     }
 
-    /// Waits in all lanes of the work, for the first turn. `None`: all are full.
-    async fn wait(self: &Arc<Self>, work: &Work, place: Place) -> Option<Turn> {
-        let (mut turns, mut starts, mut tried) = (Vec::new(), Vec::new(), 0);
+    /// Waits in all flows, for the first slot. `None`: all are full.
+    async fn wait(self: &Arc<Self>, flows: &Flows, order: CallOrder) -> Option<CallSlot> {
+        let (mut slots, mut starts, mut tried) = (Vec::new(), Vec::new(), 0);
         loop {
-            let lane_added = work.lane_added();
-            while let Some(lane) = work.lane(tried) {
+            let flow_added = flows.flow_added();
+            while let Some(flow) = flows.flow(tried) {
                 tried += 1;
                 let mut queue = self.queue.lock();
-                if queue.try_start(&lane) {
-                    return Some(Turn { scheduler: self.clone(), lane, place });
+                if queue.try_start(&flow) {
+                    return Some(CallSlot { scheduler: self.clone(), flow, order });
                 }
                 let (sender, start) = oneshot::channel();
-                if queue.push(&lane, place, sender) {
-                    turns.push(Turn { scheduler: self.clone(), lane, place });
+                if queue.push(&flow, order, sender) {
+                    slots.push(CallSlot { scheduler: self.clone(), flow, order });
                     starts.push(start);
                 }
             }
-            if turns.is_empty() {
+            if slots.is_empty() {
                 return None;
             }
             tokio::select! {
                 biased;
-                (_, index, _) = select_all(&mut starts) => return Some(turns.swap_remove(index)),
-                () = lane_added => {}
+                (_, index, _) = select_all(&mut starts) => return Some(slots.swap_remove(index)),
+                () = flow_added => {}
             }
         }
     }
 }
 
-impl Interceptor for Scheduled {
-    async fn execute<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
-        &self,
-        request: Request<'_>,
-        send: impl Fn() -> F + Send,
-    ) -> Result<T, StoreError> {
-        let turn = self.0.turn(&self.0.call(request)).await?;
-        turn.run(send()).await
-    }
-}
-
-impl Turn {
+impl CallSlot {
     async fn run<T>(
         &self,
         call: impl Future<Output = Result<T, StoreError>>,
@@ -142,11 +135,11 @@ impl Turn {
     }
 }
 
-impl Drop for Turn {
+impl Drop for CallSlot {
     fn drop(&mut self) {
-        let next = self.scheduler.queue.lock().end(&self.lane, self.place);
+        let next = self.scheduler.queue.lock().end(&self.flow, self.order);
         if let Some(start) = next {
-            // If that caller is leaving, its own turn starts the next call.
+            // If that caller is leaving, its own slot starts the next call.
             let _ = start.send(());
         }
     }

@@ -26,7 +26,7 @@ use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
 use crate::record::{Author, Authorship};
-use crate::scheduler::is_overload;
+use crate::scheduler::{Flow, Flows, is_overload};
 use crate::sessions::entry::{SessionEntry, SessionValidity, unknown_session, unmatchable_secret};
 use crate::sessions::index::LiveSessions;
 use crate::sessions::record::{SessionRecord, hash_of, session_key};
@@ -110,10 +110,11 @@ impl Sessions {
     /// Checks a session's handle. The inner error says how the session ended.
     pub(crate) async fn check(
         &self,
+        flows: &Flows,
         handle: &SessionHandle,
     ) -> Result<Result<(), SessionEnd>, SubmitError> {
         let entry = self.entry(handle.id);
-        let row = self.row(handle.id, &entry).await?;
+        let row = self.row(flows, handle.id, &entry).await?;
         Ok(match row {
             Some((_, record)) if !record.has_secret(&handle.secret) => Err(SessionEnd::Unknown),
             Some((_, SessionRecord { ended: Some(end), .. })) => Err(end),
@@ -123,17 +124,21 @@ impl Sessions {
     }
 
     /// Whether a session is alive. A session without a keep-alive for its whole TTL is ended by this call.
-    pub(crate) async fn status(&self, id: SessionId) -> Result<SessionStatus, SubmitError> {
+    pub(crate) async fn status(
+        &self,
+        flows: &Flows,
+        id: SessionId,
+    ) -> Result<SessionStatus, SubmitError> {
         let entry = self.entry(id);
-        self.row(id, &entry).await?;
+        self.row(flows, id, &entry).await?;
         let now_or_later = match self.context.has(InjectedBug::EndsWithoutWaiting) {
             true => self.context.now() + limits::TTL_MAX,
             false => self.context.now(),
         };
         let expired = entry.state.lock().expired_row(now_or_later);
         if let Some(row) = expired {
-            self.end_expired(id, &entry, row).await;
-            self.row(id, &entry).await?;
+            self.end_expired(flows, id, &entry, row).await;
+            self.row(flows, id, &entry).await?;
         }
         let state = entry.state.lock();
         let until =
@@ -147,14 +152,18 @@ impl Sessions {
     }
 
     /// Like [`Self::status`], but reads the record of a live session again.
-    pub(crate) async fn fresh_status(&self, id: SessionId) -> Result<SessionStatus, SubmitError> {
-        let known = self.status(id).await?;
+    pub(crate) async fn fresh_status(
+        &self,
+        flows: &Flows,
+        id: SessionId,
+    ) -> Result<SessionStatus, SubmitError> {
+        let known = self.status(flows, id).await?;
         if matches!(known, SessionStatus::Ended(..))
             || self.context.has(InjectedBug::AnswersFromCache)
         {
             return Ok(known);
         }
-        match self.context.get(&session_key(id)).await.map_err(read_error)? {
+        match self.context.get(flows, &session_key(id)).await.map_err(read_error)? {
             Found::Row(row) => {
                 let record = SessionRecord::decode(&row.value)
                     .map_err(|e| read_error(unreadable_record(e)))?;
@@ -163,12 +172,13 @@ impl Sessions {
             // It ended long ago.
             Found::Absent { .. } => self.entry(id).state.lock().row = None,
         }
-        self.status(id).await
+        self.status(flows, id).await
     }
 
     /// The known record of a session. Read if there is none.
     pub(super) async fn row(
         &self,
+        flows: &Flows,
         id: SessionId,
         entry: &SessionEntry,
     ) -> Result<Option<(Revision, SessionRecord)>, SubmitError> {
@@ -181,7 +191,7 @@ impl Sessions {
         let _unread = ForgetIfUnread { sessions: self, id };
         let (started_at, key) = (self.context.now(), session_key(id));
         loop {
-            match self.context.get(&key).await {
+            match self.context.get(flows, &key).await {
                 Ok(Found::Row(row)) => {
                     let record = SessionRecord::decode(&row.value);
                     let record =
@@ -193,7 +203,7 @@ impl Sessions {
                     return Ok(known.or(Some((row.revision, record))));
                 }
                 Ok(Found::Absent { .. }) if self.context.reads_may_be_stale => {
-                    match self.write_unknown(id).await {
+                    match self.write_unknown(flows, id).await {
                         WriteOutcome::Failed(error) => return Err(error),
                         _ if self.context.now().since(started_at) >= REQUEST_TIMEOUT => {
                             return Err(SubmitError::Unknown);
@@ -219,7 +229,7 @@ impl Sessions {
     }
 
     /// Where reads may be stale, a session counts as absent only after a record says that it has ended.
-    async fn write_unknown(&self, id: SessionId) -> WriteOutcome {
+    async fn write_unknown(&self, flows: &Flows, id: SessionId) -> WriteOutcome {
         let AttachedSession { secret, key, ttl, .. } = unknown_session(id).session;
         let secret_sha256 = hash_of(&secret);
         let (author, ended) = (self.context.author(), Some(SessionEnd::Unknown));
@@ -236,7 +246,7 @@ impl Sessions {
             idle_for: Duration::ZERO,
             closed_on: None,
         };
-        let outcome = self.write_record(id, &record, Expected::Absent).await;
+        let outcome = self.write_record(flows, id, &record, Expected::Absent).await;
         match outcome {
             WriteOutcome::Written(revision) => self.observe(id, revision, record),
             // There is a record, and a later read finds it.
@@ -247,6 +257,7 @@ impl Sessions {
 
     pub(super) async fn write_record(
         &self,
+        flows: &Flows,
         id: SessionId,
         record: &SessionRecord,
         expected: Expected,
@@ -254,12 +265,15 @@ impl Sessions {
         let (key, author) = (session_key(id), record.author);
         let write =
             ConditionalWrite { key: &key, value: Some(record.encode()), expected, floor: None };
-        self.context.write_with_timeout(write, |bytes| authorship_in_record(bytes, author)).await
+        self.context
+            .write_with_timeout(flows, write, |bytes| authorship_in_record(bytes, author))
+            .await
     }
 
     /// Writes down how long a session has been without a keep-alive, unless another write comes first. The author stays:
     /// it may still have to recognise its write.
     pub(crate) async fn write_checkpoint(&self, id: SessionId) {
+        let flows = &Flow::MAINTENANCE.into();
         let checkpoint = self.known(id).and_then(|entry| {
             let state = entry.state.lock();
             let (revision, record) = state.row.clone().filter(|(_, it)| it.ended.is_none())?;
@@ -270,7 +284,7 @@ impl Sessions {
         });
         let Some((revision, record)) = checkpoint else { return };
         let (key, expected) = (session_key(id), Expected::Revision(revision));
-        let written = self.context.store.write_if(&key, Some(record.encode()), expected).await;
+        let written = self.context.write_once(flows, &key, Some(record.encode()), expected).await;
         if let Ok(Written::At(revision)) = written {
             self.observe(id, revision, record);
         }

@@ -7,26 +7,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::StreamExt;
-use futures::stream;
+use futures::future::join;
+use futures::stream::{self, BoxStream};
+use futures::{FutureExt, StreamExt};
 use tenure_core::{Change, Revision as ChangeRevision, SessionFilter, SessionId, SubmitError};
 use tenure_store::{
     Change as Row, Cursor, Expected, Found, Key, Page, Prefix, Revision, StoreError, WatchError,
 };
 use tokio::sync::watch;
 
-use crate::conditional_write::ConditionalWrite;
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::feed::{DirectReader, Event, Feed, Subscription};
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
-use crate::locks::page::PAGES;
-use crate::locks::record::{LOCKS, lock_changes, lock_of};
+use crate::locks::stored::page::PAGES;
+use crate::locks::stored::record::{LOCKS, lock_changes, lock_of};
 use crate::meta::{META, meta_key};
 use crate::options::{Observer, Scope};
 use crate::rows::Rows;
 use crate::rows::record::change_of;
-use crate::scheduler::Lane;
+use crate::scheduler::Flow;
 use crate::sessions::Sessions;
 use crate::sessions::record::{SESSIONS, SessionRecord, session_of};
 use crate::watcher::single_flight::SingleFlight;
@@ -68,6 +68,17 @@ struct Progress {
     /// Of the last write of the test record.
     test_revision: Option<u64>,
 }
+
+impl Progress {
+    fn advance(&mut self, row: Row) {
+        self.cursor = row.cursor;
+        if row.key.as_str() == TEST_RECORD {
+            self.test_revision = self.test_revision.max(Some(row.revision.order()));
+        }
+    }
+}
+
+type Changes = BoxStream<'static, Result<Row, WatchError>>;
 
 fn everything() -> Prefix {
     Prefix::new("").expect("the empty prefix is one")
@@ -118,28 +129,19 @@ impl Watcher {
         })
     }
 
-    /// Reads all records. Returns the cursor from which to watch for changes.
-    pub(crate) async fn read_everything(self: &Arc<Self>) -> Result<Cursor, StoreError> {
-        let progress = self.read_records(&everything()).await?;
-        self.progress.send_replace(Some(progress.clone()));
-        Ok(progress.cursor)
-    }
-
     /// Reads the records whose keys begin with `prefix`.
     pub(crate) async fn read_prefix(self: &Arc<Self>, prefix: &str) -> Result<(), SubmitError> {
         // No key begins with an invalid prefix.
         let Ok(prefix) = Prefix::new(prefix) else { return Ok(()) };
-        Lane::SCAN.run(self.read_records(&prefix)).await.map(drop).map_err(read_error)
+        self.read_records(Flow::SCAN, &prefix).await.map(drop).map_err(read_error)
     }
 
-    async fn read_records(self: &Arc<Self>, prefix: &Prefix) -> Result<Progress, StoreError> {
-        let (mut after, mut first, mut test_revision) = (None, None, None);
+    /// Returns the revision of the test record, if it is among them.
+    async fn read_records(&self, flow: Flow, prefix: &Prefix) -> Result<Option<u64>, StoreError> {
+        let (flows, mut after, mut test_revision) = (&flow.into(), None, None);
         loop {
             let page = Page { after: after.take(), limit: PAGE_RECORDS_MAX };
-            let listed = self.context.store.list(prefix, page).await;
-            self.context.note_response(&listed);
-            let listed = listed?;
-            let cursor = first.get_or_insert(listed.cursor).clone();
+            let listed = self.context.list(flows, prefix, page).await?;
             after = listed.rows.last().map(|(key, _)| key.clone());
             for (key, row) in listed.rows {
                 if key.as_str() == TEST_RECORD {
@@ -148,43 +150,83 @@ impl Watcher {
                 self.observe_record(&key, Some(row.value), row.revision).await;
             }
             if !listed.more {
-                return Ok(Progress { cursor, test_revision });
+                return Ok(test_revision);
             }
             tokio::task::yield_now().await;
         }
     }
 
-    /// Observes all changes after `from`. Never returns.
-    pub(crate) async fn watch_everything(self: Arc<Self>, mut from: Cursor) {
+    /// Reads all records, and returns the changes from there on. The watch runs during the list: a database may keep too few
+    /// changes of a busy lock to report them afterwards.
+    pub(crate) async fn read_everything(&self) -> Result<Changes, StoreError> {
         loop {
-            let mut changes = self.context.store.watch(everything(), from.clone());
-            while let Some(Ok(row)) = changes.next().await {
-                self.observe_change(row).await;
+            let cursor = self.current_cursor().await?;
+            let mut changes = self.context.store.watch(everything(), cursor.clone());
+            let (mut progress, all) = (Progress { cursor, test_revision: None }, everything());
+            self.rows.index.begin_recount();
+            self.locks.begin_resync();
+            let list = self.read_records(Flow::RESYNC, &all).boxed().shared();
+            let watch = async {
+                let mut during_list = changes.by_ref().take_until(list.clone());
+                while let Some(Ok(row)) = during_list.next().await {
+                    self.observe_change(&row).await;
+                    progress.advance(row);
+                }
+                during_list.take_result().is_some()
+            };
+            let (test_revision, is_complete) = join(list.clone(), watch).await;
+            progress.test_revision = progress.test_revision.max(test_revision?);
+            if is_complete {
+                self.rows.index.end_recount();
+                self.progress.send_replace(Some(progress));
+                return Ok(changes);
             }
-            self.progress.send_replace(None);
-            tracing::info!(event = "watch_resync", "changes are missing: reading everything again");
-            // A database that always reports missing changes must not be read without a pause.
-            self.context.sleep(self.context.jitter(RETRY_DELAY)).await;
-            let progress = loop {
-                self.rows.index.begin_recount();
-                self.locks.begin_resync();
-                match self.read_records(&everything()).await {
-                    Ok(progress) => break progress,
+            self.report_gap().await;
+        }
+    }
+
+    /// Lets the feed begin after the last observed change.
+    pub(crate) fn restart_feed(&self) {
+        if let Some(progress) = &*self.progress.borrow() {
+            self.feed.restart(progress.cursor.clone(), self.context.wall());
+        }
+    }
+
+    /// Observes all changes. Never returns.
+    pub(crate) async fn watch_everything(self: Arc<Self>, mut rows: Changes) {
+        loop {
+            while let Some(Ok(row)) = rows.next().await {
+                let changes = self.observe_change(&row).await;
+                self.feed.push(row.cursor.clone(), changes, self.context.wall());
+                self.progress.send_modify(|it| {
+                    if let Some(progress) = it {
+                        progress.advance(row)
+                    }
+                });
+            }
+            self.report_gap().await;
+            rows = loop {
+                match self.read_everything().await {
+                    Ok(rows) => break rows,
                     Err(_) => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
                 }
             };
-            self.rows.index.end_recount();
-            from = progress.cursor.clone();
-            self.progress.send_replace(Some(progress));
             if !self.context.has(InjectedBug::HidesGaps) {
-                self.feed.restart(from.clone(), self.context.wall());
+                self.restart_feed();
             }
             self.locks.end_resync().await;
         }
     }
 
-    async fn observe_change(self: &Arc<Self>, row: Row) {
-        let changes = self.changes_of(&row);
+    async fn report_gap(&self) {
+        self.progress.send_replace(None);
+        tracing::warn!(event = "watch_resync", "changes are missing: reading everything again");
+        // A database that always reports missing changes must not be read without a pause.
+        self.context.sleep(self.context.jitter(RETRY_DELAY)).await;
+    }
+
+    async fn observe_change(&self, row: &Row) -> Vec<Change> {
+        let changes = self.changes_of(row);
         for change in &changes {
             self.sessions.note_lost_grant(change);
         }
@@ -193,15 +235,8 @@ impl Watcher {
         {
             observer(&changes);
         }
-        self.observe_record(&row.key, row.value, row.revision).await;
-        self.feed.push(row.cursor.clone(), changes, self.context.wall());
-        self.progress.send_modify(|progress| {
-            let Some(progress) = progress else { return };
-            progress.cursor = row.cursor;
-            if row.key.as_str() == TEST_RECORD {
-                progress.test_revision = progress.test_revision.max(Some(row.revision.order()));
-            }
-        });
+        self.observe_record(&row.key, row.value.clone(), row.revision).await;
+        changes
     }
 
     /// What a write of a record changed.
@@ -227,14 +262,14 @@ impl Watcher {
     /// Passes a record to the part that it belongs to.
     pub(crate) async fn observe_record(&self, key: &Key, value: Option<Bytes>, revision: Revision) {
         if value.is_none() {
-            self.context.backlog.cancel_deletion(key.clone(), revision.order());
+            self.context.maintenance.cancel_deletion(key.clone(), revision.order());
         }
         if let Some(name) = lock_of(key) {
             self.locks.observe_record(&name, value, revision).await;
         } else if key.as_str().starts_with(PAGES) {
             match value {
                 Some(_) => self.context.schedule_page_check(key),
-                None => self.context.backlog.pages.set_subject(key.clone(), None),
+                None => self.context.maintenance.pages.set_subject(key.clone(), None),
             }
         } else if key.as_str().starts_with(SESSIONS)
             && let Some(id) = session_of(key)
@@ -287,10 +322,11 @@ impl Watcher {
     }
 
     /// The cursor after the latest change in the database.
-    pub(crate) async fn current_cursor(&self) -> Result<Cursor, SubmitError> {
-        let listed = self.context.store.list(&everything(), Page { after: None, limit: 1 }).await;
-        self.context.note_response(&listed);
-        Ok(listed.map_err(read_error)?.cursor)
+    pub(crate) async fn current_cursor(&self) -> Result<Cursor, StoreError> {
+        // Some drivers visit all keys of a prefix, however short the page is.
+        let unused = Prefix::new("unused/").expect("a word is a prefix");
+        let page = Page { after: None, limit: 1 };
+        Ok(self.context.list(&Flow::SCAN.into(), &unused, page).await?.cursor)
     }
 
     /// Like [`Watcher::current_cursor`], but retries.
@@ -305,11 +341,12 @@ impl Watcher {
 
     /// Checks regularly whether the database responds and accepts writes. Never returns.
     pub(crate) async fn check_database(self: Arc<Self>) {
+        let flows = &Flow::HEALTH.into();
         loop {
             self.context.sleep(self.context.jitter(PING_INTERVAL)).await;
             // The result is noted by `get`.
             let key = meta_key();
-            let mut response = std::pin::pin!(self.context.get(&key));
+            let mut response = std::pin::pin!(self.context.get(flows, &key));
             let timed_out = tokio::select! {
                 biased;
                 _ = &mut response => false,
@@ -329,12 +366,12 @@ impl Watcher {
 
     /// Creates a record, as a new lock would. The record of the last test is deleted first.
     async fn write_test_record(&self) -> Result<(), StoreError> {
+        let flows = &Flow::HEALTH.into();
         let key = &Key::new(TEST_RECORD).expect("a word is a key");
-        let write = |value, expected| ConditionalWrite { key, value, expected, floor: None };
-        if let Found::Row(last) = self.context.get(key).await? {
-            self.context.send(&write(None, Expected::Revision(last.revision))).await?;
+        if let Found::Row(last) = self.context.get(flows, key).await? {
+            self.context.write_once(flows, key, None, Expected::Revision(last.revision)).await?;
         }
         let value = Bytes::from_static(TEST_RECORD.as_bytes());
-        self.context.send(&write(Some(value), Expected::Absent)).await.map(drop)
+        self.context.write_once(flows, key, Some(value), Expected::Absent).await.map(drop)
     }
 }

@@ -46,6 +46,16 @@ pub trait Backend: Any + Debug + Send + Sync {
     /// Carries out a command, and returns when it is durable and applied. Dropping the future does not undo it.
     fn submit(&self, command: Command) -> BackendFuture<'_, Reply>;
 
+    /// Carries out a keep-alive that no other work waits for.
+    fn keep_alive_periodically(&self, session: SessionHandle) -> BackendFuture<'_, Reply> {
+        self.submit(Command::KeepAlive { session })
+    }
+
+    /// A handle whose reads take turns with those of other API keys. `None`: reads wait in no queue.
+    fn for_key(&self, _: &KeyName) -> Option<Arc<dyn Backend>> {
+        None
+    }
+
     /// Carries out commands that do not depend on each other: a log all in one batch, a database at the same time.
     fn submit_all(&self, commands: Vec<Command>) -> BackendFuture<'_, Vec<Reply>>;
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tenure_core::{Message, SubmitError, Topic};
+use tenure_core::{KeyName, Message, SubmitError, Topic};
 
 pub use listener::Listener;
 use listener::Queue;
@@ -44,6 +44,7 @@ trait MessageTransport: Send + Sync {
     fn publish<'a>(
         &'a self,
         shared: &'a Shared,
+        key: Option<KeyName>,
         message: Message,
     ) -> BoxFuture<'a, Result<Option<usize>, SubmitError>>;
 
@@ -60,7 +61,16 @@ impl Messages {
 
     /// Delivers a message to the current listeners. Returns their number, if it is known.
     pub async fn publish(&self, message: Message) -> Result<Option<usize>, SubmitError> {
-        self.0.transport.publish(&self.0, message).await
+        self.0.transport.publish(&self.0, None, message).await
+    }
+
+    /// Like [`Self::publish`]. Over a database, the messages of different API keys take turns.
+    pub async fn publish_as(
+        &self,
+        key: KeyName,
+        message: Message,
+    ) -> Result<Option<usize>, SubmitError> {
+        self.0.transport.publish(&self.0, Some(key), message).await
     }
 
     /// Listens to topics. Delivery of each begins with its [`ListenerEvent::Listening`](tenure_core::ListenerEvent). Needs a tokio runtime.

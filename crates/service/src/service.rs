@@ -5,7 +5,9 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
-use tenure_core::{Answer, Command, FormatVersion, Lease, Refusal, RowKey, RowView, WallTime};
+use tenure_core::{
+    Answer, Command, FormatVersion, KeyName, Lease, Refusal, RowKey, RowView, WallTime,
+};
 use tenure_runtime::Runtime;
 
 use crate::backend::Backend;
@@ -92,6 +94,11 @@ impl Service {
             (Reply { answer: Answer::Done, .. }, Some(unmet)) => Err(Error::format_too_low(unmet)),
             (reply, _) => Ok(reply),
         }
+    }
+
+    /// This service with a [backend for an API key](Backend::for_key), if that makes a difference.
+    pub fn for_key(&self, key: &KeyName) -> Option<Service> {
+        Some(Service { backend: self.backend.for_key(key)?, ..self.clone() })
     }
 
     /// Carries out a command that never waits.

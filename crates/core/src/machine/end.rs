@@ -119,7 +119,7 @@ impl Machine {
         if unheld {
             self.index.held_locks -= 1;
         }
-        if opens_at > now {
+        if opens_at > now && !self.loaded.undelivered.contains(&id) {
             self.delay_next_grant(name, opens_at);
         }
     }

@@ -4,6 +4,7 @@
 //! index or a stored record can follow a long queue by its differences.
 
 mod compact;
+mod deadlock;
 mod head;
 mod loading;
 mod ticket;
@@ -11,6 +12,7 @@ mod ticket;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+pub use deadlock::{KnownRecords, TicketGroup, cycle_in_records};
 pub use head::RecordHead;
 pub(super) use loading::LoadedRecord;
 pub use ticket::RecordTicket;
@@ -45,12 +47,13 @@ pub enum Deadline {
     Opens,
 }
 
-/// An owner that holds the lock or waits for it and can have tickets of other locks, too. Deadlock detection
-/// needs it.
+/// An owner that holds the lock or waits for it and can have tickets of other locks, too.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Participant {
     /// Identifies the owner in the records of all locks.
     pub owner_hash: RequestKey,
+    /// The lease of its request.
+    pub lease: LeaseKey,
     /// Whether it holds the lock.
     pub holds: bool,
     /// The owner's name.
@@ -181,10 +184,9 @@ impl RecordState {
         Some(first.inner().arrived_at)
     }
 
-    /// Whether an owner holds the lock, or else whether it waits for it.
-    pub fn has_participant(&self, owner_hash: RequestKey, holds: bool) -> bool {
-        self.claims()
-            .any(|(ticket, is_held)| is_held == holds && ticket.owner_hash() == Some(owner_hash))
+    /// Whether an owner holds the lock.
+    pub fn is_held_by(&self, owner_hash: RequestKey) -> bool {
+        self.tickets.iter().any(|it| it.is_granted() && it.owner_hash() == Some(owner_hash))
     }
 
     /// The owners that can have tickets of other locks, too.
@@ -192,6 +194,7 @@ impl RecordState {
         let party = |(ticket, holds): (&RecordTicket, bool)| {
             Some(Participant {
                 owner_hash: ticket.owner_hash()?,
+                lease: ticket.lease(),
                 holds,
                 owner: ticket.inner().display_owner(ticket.id),
                 session: ticket.session(),
@@ -218,7 +221,7 @@ impl RecordState {
     }
 
     fn attributes(&self, ticket: &RecordTicket) -> Option<Attributes> {
-        let has_lock = || ticket.owner_hash().is_some_and(|it| self.has_participant(it, true));
+        let has_lock = || ticket.owner_hash().is_some_and(|it| self.is_held_by(it));
         ticket.inner().shown_attributes(ticket.fields().attributes.as_deref(), has_lock)
     }
 }

@@ -23,7 +23,7 @@ use super::{Attribution, Machine, Mode};
 use crate::answer::{Ended, Granted, RecalledGrant, Refusal, SessionEnd};
 use crate::change::Settled;
 use crate::command::{Acquire, RequestName};
-use crate::id::{LeaseKey, RequestKey, SessionId, SessionSecret, TicketId, Token, lease_key};
+use crate::id::{LeaseKey, RequestKey, SessionId, SessionSecret, TicketId, lease_key};
 use crate::limits;
 use crate::stored::format::FormatVersion;
 use crate::stored::state::{BadSnapshot, Content, decode_record, encode_record};
@@ -358,14 +358,20 @@ impl Machine {
         self.state.tickets.get(&ticket).map(|ticket| lease_key(&ticket.lease.hash()))
     }
 
-    /// The [`Participant::owner_hash`](crate::Participant::owner_hash) and the session of the holder with this token.
-    pub fn owner_of_holder(
-        &self,
-        name: &LockName,
-        token: Token,
-    ) -> Option<(RequestKey, Option<SessionId>)> {
-        let id = self.ticket_of_token(name, token)?;
-        Some((self.ticket(id).owner_key(id).owner_hash(), self.ticket(id).session()))
+    /// Until the next [`Machine::save`], these tickets end without a delay: their requests still wait for other locks.
+    pub fn set_undelivered(&mut self, tickets: BTreeSet<TicketId>) {
+        self.loaded.undelivered = tickets;
+    }
+
+    /// The request of an undelivered ticket has all its locks now, so its `at_least` counts from here.
+    pub fn deliver(&mut self, id: TicketId) {
+        let held_for = self.ticket(id).held_for(self.state.now);
+        if self.loaded.undelivered.remove(&id)
+            && let Some(cold) = &mut self.ticket_mut(id).cold
+            && !cold.at_least.is_zero()
+        {
+            cold.at_least += held_for;
+        }
     }
 
     /// Marks the grant that a request or upgrade waited for as delivered. Its TTL starts now. `None` if the

@@ -32,6 +32,7 @@ use std::collections::BTreeSet;
 use tenure_core::*;
 
 use crate::backend::{Operation, Storage};
+pub(crate) use clock::FIRST_DATE;
 pub(crate) use values::name;
 
 pub(crate) const NAMES: [&str; 3] = ["a", "b", "pool"];

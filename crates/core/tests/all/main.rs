@@ -4,6 +4,7 @@
 mod amend;
 mod attributes;
 mod backend;
+mod both_backends;
 mod bounds;
 mod commands;
 mod dated_delay;

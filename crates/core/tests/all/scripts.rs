@@ -14,6 +14,7 @@ mod world;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 
+use tenure_core::Batch;
 use world::World;
 
 /// The commands of a block and the expected answers.
@@ -49,7 +50,18 @@ fn every_script_gives_the_written_answers() {
     assert!(failures.is_empty(), "- as written, + as answered\n\n{failures}");
 }
 
-fn scripts() -> Vec<PathBuf> {
+/// The batches of a script.
+pub(crate) fn batches_of(path: &Path) -> Vec<Batch> {
+    let (_, blocks) = parse(&std::fs::read_to_string(path).expect("a script can be read"));
+    let mut world = World::new(false);
+    for line in blocks.iter().flat_map(|block| &block.commands) {
+        // A comment or an invalid line has no batch.
+        let _ = world.run(line);
+    }
+    world.batches
+}
+
+pub(crate) fn scripts() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let entries = std::fs::read_dir(folder).expect("the folder of scripts exists");
     let mut paths: Vec<PathBuf> =

@@ -14,6 +14,7 @@ use crate::context::{read_error, unreadable_record};
 use crate::coordinator::Coordinator;
 use crate::meta::{Meta, meta_key};
 use crate::record::{Authorship, BadRecord, decode, encode, format_of};
+use crate::scheduler::Flow;
 
 /// Prefix of the records of API keys.
 const KEYS: &str = "keys/";
@@ -50,19 +51,24 @@ impl Coordinator {
     /// Creates an expired key in place of an absent one, and deletes it again. False: there is a key.
     async fn confirm_absent(&self, name: &KeyName) -> Result<bool, SubmitError> {
         let (key, value) = (&record_key(name), Some(StoredKey::expired(name).encode()));
-        let write = ConditionalWrite { key, value, expected: Expected::Absent, floor: None };
-        let Written::At(revision) = self.context.send(&write).await.map_err(read_error)? else {
-            return Ok(false);
-        };
+        let written =
+            self.context.write_once(&Flow::API_KEYS.into(), key, value, Expected::Absent).await;
+        let Written::At(revision) = written.map_err(read_error)? else { return Ok(false) };
         // If it stays, no list shows it.
-        let _ = self.context.store.write_if(key, None, Expected::Revision(revision)).await;
+        let _ = self
+            .context
+            .write_once(&Flow::API_KEYS.into(), key, None, Expected::Revision(revision))
+            .await;
         Ok(true)
     }
 
-    /// Replaces or deletes a record, unless it has a later format version. Returns whether there was one.
+    /// Replaces or deletes a record, unless it has a later format version. Returns whether it had a valid key.
     async fn replace(&self, key: &Key, value: Option<Bytes>) -> Result<bool, SubmitError> {
         for _ in 0..TRIES_MAX {
-            let expected = match self.context.get(key).await.map_err(read_error)? {
+            let found = self.context.get(&Flow::API_KEYS.into(), key).await.map_err(read_error)?;
+            let is_expired = |it| remaining_key(it, self.context.wall()).is_none();
+            let has_expired = matches!(&found, Found::Row(row) if StoredKey::decode(&row.value).is_ok_and(is_expired));
+            let expected = match found {
                 Found::Row(row) => match format_of(&row.value) {
                     Err(newer @ BadRecord::Newer { .. }) => {
                         return Err(read_error(unreadable_record(newer.at(key))));
@@ -73,7 +79,7 @@ impl Coordinator {
                 Found::Absent { .. } => Expected::Absent,
             };
             if self.try_write(key, value.clone(), expected).await? {
-                return Ok(true);
+                return Ok(!has_expired);
             }
         }
         Err(SubmitError::Unavailable(Unready::Overloaded))
@@ -87,7 +93,11 @@ impl Coordinator {
         expected: Expected,
     ) -> Result<bool, SubmitError> {
         let write = ConditionalWrite { key, value, expected, floor: None };
-        match self.context.write_with_timeout(write, |_| Authorship::Forgotten).await {
+        match self
+            .context
+            .write_with_timeout(&Flow::API_KEYS.into(), write, |_| Authorship::Forgotten)
+            .await
+        {
             WriteOutcome::Written(_) | WriteOutcome::Overwritten => Ok(true),
             WriteOutcome::Conflict => Ok(false),
             WriteOutcome::Failed(error) => Err(error),
@@ -101,7 +111,11 @@ impl Coordinator {
         let (mut keys, mut after) = (Vec::new(), None);
         loop {
             let page = Page { after: after.take(), limit: tenure_store::PAGE_ROWS_MAX };
-            let listed = self.context.store.list(&prefix, page).await.map_err(read_error)?;
+            let listed = self
+                .context
+                .list(&Flow::API_KEYS.into(), &prefix, page)
+                .await
+                .map_err(read_error)?;
             after = listed.rows.last().map(|(key, _)| key.clone());
             for (key, row) in listed.rows {
                 let stored = StoredKey::decode(&row.value);
@@ -118,7 +132,7 @@ impl Coordinator {
     pub(crate) async fn raise_epoch(&self, epoch: u64) -> Result<Answer, SubmitError> {
         let key = &meta_key();
         for _ in 0..TRIES_MAX {
-            let found = self.context.get(key).await.map_err(read_error)?;
+            let found = self.context.get(&Flow::API_KEYS.into(), key).await.map_err(read_error)?;
             let (stored, expected) =
                 Meta::of(found).map_err(|error| read_error(unreadable_record(error.at(key))))?;
             let known = stored.unwrap_or(Meta { format: self.context.format(), epoch: 0 });

@@ -48,7 +48,7 @@ impl Coordinator {
         }
         // For the case of a failure. The next state of the record replaces this timer.
         let retry_at = now + CHECKPOINT_INTERVAL_MIN;
-        self.context.backlog.checkpoints.set_subject(subject.clone(), Some(retry_at));
+        self.context.maintenance.checkpoints.set_subject(subject.clone(), Some(retry_at));
         self.write_checkpoint(subject).await;
     }
 

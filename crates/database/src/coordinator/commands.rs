@@ -6,25 +6,25 @@ use tenure_core::{Acquire, Answer, Command, LockName, Refusal, SubmitError, Unre
 
 use crate::answers::refused;
 use crate::coordinator::Coordinator;
-use crate::locks::outcome::Reply;
+use crate::locks::worker::outcome::Reply;
+use crate::scheduler::Flows;
 
 impl Coordinator {
-    pub(crate) async fn submit(self: &Arc<Self>, command: Command) -> Result<Reply, SubmitError> {
+    pub(crate) async fn submit(
+        self: &Arc<Self>,
+        flows: &Flows,
+        command: Command,
+    ) -> Result<Reply, SubmitError> {
         if self.context.health.is_stopping() {
             return Err(SubmitError::Unavailable(Unready::Stopping));
         }
         if self.context.health.is_outdated() {
             return Err(SubmitError::Unavailable(Unready::StoreRefused));
         }
-        self.locks.lane_of(&command).run(self.execute(command)).await
-    }
-
-    async fn execute(self: &Arc<Self>, command: Command) -> Result<Reply, SubmitError> {
         let answer = match command {
-            Command::Acquire(acquire) => return self.acquire(acquire).await,
+            Command::Acquire(acquire) => return self.acquire(flows, acquire).await,
             Command::Convert(_)
             | Command::Recall(_)
-            | Command::Break(_)
             | Command::EndDelay(_)
             | Command::Job(_)
             | Command::RenewByToken(_)
@@ -32,22 +32,23 @@ impl Coordinator {
                 let name = lock_of_command(&command).clone();
                 return self.locks.submit_to_lock(&name, command).await;
             }
-            Command::HandOver(hand_over) => return self.hand_over(*hand_over).await,
-            Command::Renew(renew) => self.renew(*renew).await?,
-            Command::Shorten(shorten) => self.shorten(*shorten).await?,
-            Command::Amend(amend) => self.amend(amend).await?,
-            Command::Release(release) => self.release(*release).await?,
+            Command::HandOver(hand_over) => self.hand_over(flows, *hand_over).await?,
+            Command::Break(breaking) => self.break_grants(flows, *breaking).await?,
+            Command::Renew(renew) => self.renew(flows, *renew).await?,
+            Command::Shorten(shorten) => self.shorten(flows, *shorten).await?,
+            Command::Amend(amend) => self.amend(flows, amend).await?,
+            Command::Release(release) => self.release(flows, *release).await?,
             Command::Cancel(cancel) => self.cancel(*cancel).await?,
-            Command::OpenSession(open) => self.sessions.open(&open).await?,
-            Command::KeepAlive { session } => self.keep_alive(&session).await?,
-            Command::EndSession(end) => self.end_session(&end).await?,
+            Command::OpenSession(open) => self.sessions.open(flows, &open).await?,
+            Command::KeepAlive { session } => self.keep_alive(flows, &session).await?,
+            Command::EndSession(end) => self.end_session(flows, &end).await?,
             Command::PutKey(record) => self.put_key(*record).await?,
             Command::RemoveKey { name, .. } => self.remove_key(&name).await?,
             Command::RaiseEpoch { epoch } => self.raise_epoch(epoch).await?,
-            Command::WriteRow(write) => self.rows.write_row(&write).await?,
-            Command::MakeTable { table } => self.rows.make_table(&table).await?,
-            Command::DropTable { table } => self.rows.drop_table(&table).await?,
-            Command::TakeIds(take) => self.rows.take_ids(&take).await?,
+            Command::WriteRow(write) => self.rows.write_row(flows, &write).await?,
+            Command::MakeTable { table } => self.rows.make_table(flows, &table).await?,
+            Command::DropTable { table } => self.rows.drop_table(flows, &table).await?,
+            Command::TakeIds(take) => self.rows.take_ids(flows, &take).await?,
             Command::Transaction(_) => {
                 refused(Refusal::Invalid { field: "steps", why: "need the built-in storage" })
             }
@@ -64,9 +65,13 @@ impl Coordinator {
     }
 
     /// The rules see one record, so what concerns other locks is looked up here.
-    async fn acquire(self: &Arc<Self>, mut acquire: Box<Acquire>) -> Result<Reply, SubmitError> {
+    async fn acquire(
+        self: &Arc<Self>,
+        flows: &Flows,
+        mut acquire: Box<Acquire>,
+    ) -> Result<Reply, SubmitError> {
         if let Some(under) = acquire.under.take() {
-            self.locks.note_nesting(&acquire, &under).await?;
+            self.locks.note_nesting(flows, &acquire, &under).await?;
         }
         self.locks.note_other_locks(&mut acquire);
         match &acquire.wants[..] {
@@ -82,7 +87,6 @@ fn lock_of_command(command: &Command) -> &LockName {
     match command {
         Command::Convert(convert) => &convert.name,
         Command::Recall(recall) => &recall.name,
-        Command::Break(breaking) => &breaking.name,
         Command::EndDelay(end) => &end.name,
         Command::RenewByToken(renew) => &renew.name,
         Command::Job(job) => &job.name,

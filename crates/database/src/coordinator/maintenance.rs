@@ -1,4 +1,4 @@
-//! The one loop that works off the [backlog](crate::backlog), in rounds of a limited size with a pause after each.
+//! The one loop that does the [maintenance](crate::maintenance_timers), in rounds of a limited size with a pause after each.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures::{StreamExt, stream};
 use tenure_store::{Expected, Key, Revision, Written};
 
-use crate::conditional_write::ConditionalWrite;
 use crate::coordinator::Coordinator;
-use crate::locks::record::lock_of;
+use crate::locks::stored::record::lock_of;
+use crate::scheduler::Flow;
 
 const ROUND_DELAY: Duration = Duration::from_millis(100);
 /// The delay after a round in which many deletions were in vain: another server does the same work, or the database is down.
@@ -32,26 +32,26 @@ fn deletion_pace(added: usize) -> (usize, usize) {
 impl Coordinator {
     /// Never returns.
     pub(crate) async fn run_maintenance(self: Arc<Self>) {
-        let (backlog, runtime) = (&self.context.backlog, &*self.context.runtime);
+        let (maintenance, runtime) = (&self.context.maintenance, &*self.context.runtime);
         let mut added = 0;
         loop {
             tokio::select! {
                 biased;
-                () = backlog.checkpoints.wait(runtime) => {}
-                () = backlog.rereads.wait(runtime) => {}
-                () = backlog.pages.wait(runtime) => {}
-                () = backlog.deletions.wait(runtime) => {}
+                () = maintenance.checkpoints.wait(runtime) => {}
+                () = maintenance.rereads.wait(runtime) => {}
+                () = maintenance.pages.wait(runtime) => {}
+                () = maintenance.deletions.wait(runtime) => {}
             }
-            let scheduled = backlog.deletions.count();
-            for subject in backlog.checkpoints.take_due(runtime.now(), ROUND_CHECKPOINTS_MAX) {
+            let scheduled = maintenance.deletions.count();
+            for subject in maintenance.checkpoints.take_due(runtime.now(), ROUND_CHECKPOINTS_MAX) {
                 self.write_checkpoint_if_due(subject).await;
             }
-            for name in backlog.rereads.take_due(runtime.now(), ROUND_REREADS_MAX) {
+            for name in maintenance.rereads.take_due(runtime.now(), ROUND_REREADS_MAX) {
                 if self.locks.reread(&name).await.is_err() {
-                    backlog.rereads.set_subject(name, Some(runtime.now() + RETRY_DELAY));
+                    maintenance.rereads.set_subject(name, Some(runtime.now() + RETRY_DELAY));
                 }
             }
-            for key in backlog.pages.take_due(runtime.now(), ROUND_PAGES_MAX) {
+            for key in maintenance.pages.take_due(runtime.now(), ROUND_PAGES_MAX) {
                 if self.locks.check_page(&key).await.is_err() {
                     self.context.schedule_page_check(&key);
                 }
@@ -61,7 +61,7 @@ impl Coordinator {
             runtime
                 .sleep(if is_in_vain { self.context.jitter(BACKOFF_DELAY) } else { ROUND_DELAY })
                 .await;
-            added = (backlog.deletions.count() + deleted).saturating_sub(scheduled);
+            added = (maintenance.deletions.count() + deleted).saturating_sub(scheduled);
         }
     }
 
@@ -71,7 +71,7 @@ impl Coordinator {
         // Each is chosen at the last moment, when the deletions of other servers are known.
         let due = std::iter::from_fn(|| {
             self.context
-                .backlog
+                .maintenance
                 .deletions
                 .postpone_next(started_at, self.context.now() + RETRY_DELAY)
         });
@@ -81,16 +81,18 @@ impl Coordinator {
     }
 
     async fn delete_record(&self, key: Key, revision: Revision) -> bool {
+        let flows = &Flow::MAINTENANCE.into();
         let expected = Expected::Revision(revision);
-        let write = ConditionalWrite { key: &key, value: None, expected, floor: None };
-        let Ok(written) = self.context.send(&write).await else { return false };
-        self.context.backlog.cancel_deletion(key.clone(), revision.order());
+        let Ok(written) = self.context.write_once(flows, &key, None, expected).await else {
+            return false;
+        };
+        self.context.maintenance.cancel_deletion(key.clone(), revision.order());
         match (written, lock_of(&key)) {
             (Written::At(deletion), _) => self.watcher.observe_record(&key, None, deletion).await,
             // Usually the watch reports the other write first, which cancels this read.
             (Written::Conflict, Some(name)) => {
                 self.context
-                    .backlog
+                    .maintenance
                     .rereads
                     .set_subject(name, Some(self.context.now() + RETRY_DELAY));
             }

@@ -12,6 +12,7 @@ use tenure_runtime::Moment;
 use crate::answers::{partial_error, refused};
 use crate::context::REQUEST_TIMEOUT;
 use crate::coordinator::Coordinator;
+use crate::scheduler::{Flow, Flows};
 use crate::sessions::record::SessionRecord;
 use crate::sessions::{RELEASE_DELAY, SessionError, SessionStatus};
 
@@ -22,8 +23,12 @@ const RELEASE_RETRY_DELAY: Duration = Duration::from_secs(2);
 
 impl Coordinator {
     /// Extends a session, and returns what it lost and what it is asked to release.
-    pub(super) async fn keep_alive(&self, handle: &SessionHandle) -> Result<Answer, SubmitError> {
-        let (ttl, lost) = match self.sessions.keep_alive(handle).await {
+    pub(crate) async fn keep_alive(
+        &self,
+        flows: &Flows,
+        handle: &SessionHandle,
+    ) -> Result<Answer, SubmitError> {
+        let (ttl, lost) = match self.sessions.keep_alive(flows, handle).await {
             Ok(kept) => kept,
             Err(SessionError::Submit(error)) => return Err(error),
             Err(SessionError::Ended(end)) => return Ok(refused(Refusal::SessionEnded(end))),
@@ -34,9 +39,10 @@ impl Coordinator {
 
     /// Called by a timer: ends an expired session, releases the locks of an ended one, and schedules its deletion.
     pub(crate) async fn check_session_end(self: &Arc<Self>, id: SessionId) {
+        let flows = &Flow::EXPIRY.into();
         let entry = self.sessions.entry(id);
         let check_again_at = |at: Moment| self.timers.set_session(id, Some(at));
-        match self.sessions.status(id).await {
+        match self.sessions.status(flows, id).await {
             Err(_) => check_again_at(self.context.now() + self.context.jitter(END_RETRY_DELAY)),
             Ok(SessionStatus::Alive(_)) => {
                 let next = entry.state.lock().expires_at().unwrap_or_default();
@@ -66,12 +72,13 @@ impl Coordinator {
     /// Ends a session and releases all its known locks and rows.
     pub(crate) async fn end_session(
         self: &Arc<Self>,
+        flows: &Flows,
         end: &EndSession,
     ) -> Result<Answer, SubmitError> {
         let entry = self.sessions.entry(end.id);
         let (started_at, mut was_tried) = (self.context.now(), false);
         loop {
-            let row = self.sessions.row(end.id, &entry).await;
+            let row = self.sessions.row(flows, end.id, &entry).await;
             let Some(row) = row.map_err(|error| partial_error(error, was_tried))? else {
                 return Ok(refused(Refusal::NotFound { what: "session" }));
             };
@@ -82,8 +89,8 @@ impl Coordinator {
             if row.1.ended.is_some() {
                 return Ok(ended(0, 0, 0));
             }
-            if self.sessions.mark_ended(end.id, &entry, row, reason).await.is_some() {
-                let (released, cancelled) = self.release_locks_of_session(end.id).await;
+            if self.sessions.mark_ended(flows, end.id, &entry, row, reason).await.is_some() {
+                let (released, cancelled) = self.locks.release_session(end.id).await;
                 let rows = self.rows.end_rows_detached(end.id).await;
                 self.sessions.start_sweep();
                 return Ok(ended(released, cancelled, rows));
@@ -110,17 +117,6 @@ impl Coordinator {
                 Ok(SessionEnd::Broken(force))
             }
         }
-    }
-
-    /// Releases the locks of an ended session. Returns the numbers of released grants and cancelled waits.
-    async fn release_locks_of_session(self: &Arc<Self>, id: SessionId) -> (usize, usize) {
-        let names = self.locks.index.lock().locks_of_session(id);
-        let mut total = (0, 0);
-        for name in names {
-            let (grants, waits) = self.locks.release_session_at(&name, id).await;
-            total = (total.0 + grants, total.1 + waits);
-        }
-        total
     }
 }
 

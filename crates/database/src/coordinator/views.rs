@@ -6,8 +6,9 @@ use tenure_core::{
 };
 
 use crate::coordinator::Coordinator;
-use crate::locks::record::LOCKS;
+use crate::locks::stored::record::LOCKS;
 use crate::options::Scope;
+use crate::scheduler::Flows;
 use crate::sessions::SessionStatus;
 use crate::sessions::record::SESSIONS;
 
@@ -22,22 +23,27 @@ impl Coordinator {
         Ok(())
     }
 
-    pub(crate) async fn row_views(&self, page: &RowsPage<'_>) -> Result<RowsView, SubmitError> {
+    pub(crate) async fn row_views(
+        &self,
+        flows: &Flows,
+        page: &RowsPage<'_>,
+    ) -> Result<RowsView, SubmitError> {
         match page.topic.filter(|topic| self.rows.is_rare(page.table, topic)) {
             Some(topic) if self.update_row_index().await => {
-                self.rows.indexed_views(page, topic).await
+                self.rows.indexed_views(flows, page, topic).await
             }
-            _ => self.rows.row_views(page).await,
+            _ => self.rows.row_views(flows, page).await,
         }
     }
 
     pub(crate) async fn table_view(
         &self,
+        flows: &Flows,
         table: &TableName,
     ) -> Result<Option<TableView>, SubmitError> {
         match self.rows.is_large(table) && self.update_row_index().await {
-            true => self.rows.observed_table_view(table).await,
-            false => self.rows.table_view(table).await,
+            true => self.rows.observed_table_view(flows, table).await,
+            false => self.rows.table_view(flows, table).await,
         }
     }
 
@@ -63,9 +69,10 @@ impl Coordinator {
 
     pub(crate) async fn session_view(
         &self,
+        flows: &Flows,
         id: SessionId,
     ) -> Result<Option<SessionView>, SubmitError> {
-        match self.sessions.status(id).await? {
+        match self.sessions.status(flows, id).await? {
             SessionStatus::Alive(_) => Ok(self.session_with_locks(id)),
             SessionStatus::Ended(..) => Ok(None),
         }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure_core::Command;
 use tenure_runtime::Moment;
 
-use crate::locks::entry::{EntryState, PendingCommand};
+use crate::locks::cache::entry::{EntryState, PendingCommand};
 
 /// A lock is busy after [`BUSY_AFTER_CHANGES`] changes with shorter pauses than this. Also the longest deferral.
 const BUSY_PAUSE_MAX: Duration = Duration::from_millis(100);

@@ -1,5 +1,7 @@
 //! What readers see of locks.
 
+pub(crate) mod lists;
+
 use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -14,9 +16,9 @@ use tenure_core::{
 
 use crate::context::read_error;
 use crate::locks::Locks;
-use crate::locks::entry::LockEntry;
-use crate::locks::snapshot::RecordSnapshot;
-use crate::scheduler::Lane;
+use crate::locks::cache::entry::LockEntry;
+use crate::locks::cache::snapshot::RecordSnapshot;
+use crate::scheduler::{Activity, Flow, Flows};
 use crate::sessions::SessionStatus;
 
 impl Locks {
@@ -52,16 +54,17 @@ impl Locks {
     /// Reads a record and the sessions of its holders.
     async fn read_machine(
         self: &Arc<Self>,
+        flows: &Flows,
         name: &LockName,
         machine_of_entry: impl Fn(&Self, &LockEntry) -> Option<Machine>,
     ) -> Result<Option<Machine>, SubmitError> {
-        let snapshot = self.read_lock(name).await.map_err(read_error)?;
+        let snapshot = self.read_lock(flows, name).await.map_err(read_error)?;
         let entry = self.observe_foreign(name, snapshot);
         let sessions = sessions_of_holders(&entry.state.lock().summary.state);
         for id in sessions {
             // Both are known now, whatever the status is.
             let (SessionStatus::Alive(_) | SessionStatus::Ended(..)) =
-                self.sessions.status(id).await?;
+                self.sessions.status(flows, id).await?;
         }
         Ok(machine_of_entry(self, &entry))
     }
@@ -70,24 +73,24 @@ impl Locks {
     async fn current_machine(
         self: &Arc<Self>,
         name: &LockName,
-        lane: Lane,
+        flow: Flow,
     ) -> Result<Option<Machine>, SubmitError> {
-        match self.context.reads_may_be_stale {
-            true => {
-                Ok(Some(self.machine_of_snapshot(&lane.run(self.confirmed_snapshot(name)).await?)))
-            }
-            false => {
-                let machine = lane.clone().run(self.read_machine(name, Self::machine_of)).await?;
-                lane.run(self.confirm_holders(name)).await.map(|()| machine)
-            }
+        let flows = &flow.into();
+        if self.context.reads_may_be_stale {
+            return Ok(Some(
+                self.machine_of_snapshot(&self.confirmed_snapshot(flows, name).await?),
+            ));
         }
+        let machine = self.read_machine(flows, name, Self::machine_of).await?;
+        self.confirm_holders(flows, name).await.map(|()| machine)
     }
 
     pub(crate) async fn lock_view(
         self: &Arc<Self>,
+        flows: &Flows,
         name: &LockName,
     ) -> Result<LockView, SubmitError> {
-        let machine = self.read_machine(name, Self::machine_for_display).await?;
+        let machine = self.read_machine(flows, name, Self::machine_for_display).await?;
         let mut view = machine.unwrap_or_default().lock(name);
         if let Some(entry) = self.known_entry(name) {
             self.correct_dates(&entry, &mut view);
@@ -104,9 +107,10 @@ impl Locks {
 
     pub(crate) async fn job(
         self: &Arc<Self>,
+        flows: &Flows,
         name: &LockName,
     ) -> Result<Option<Arc<Job>>, SubmitError> {
-        let machine = self.read_machine(name, Self::machine_of).await?;
+        let machine = self.read_machine(flows, name, Self::machine_of).await?;
         Ok(machine.and_then(|machine| machine.job(name).cloned()))
     }
 
@@ -123,15 +127,14 @@ impl Locks {
 
     /// What a holder waits for, by the observed records: the closest links first.
     pub(crate) fn waits_of_holder(&self, name: &LockName, token: Token) -> Vec<HolderWait> {
-        let machine = self.known_entry(name).and_then(|entry| self.machine_of(&entry));
-        let Some((owner, session)) = machine.and_then(|it| it.owner_of_holder(name, token)) else {
-            return Vec::new();
-        };
-        let below = self.nesting.lock().below(&owner);
-        let link_of = |party: &Participant| match party.owner_hash {
-            same if same == owner => Some(WaitLink::Own),
-            nested if below.contains(&nested) => Some(WaitLink::Nested),
-            _ => (session.is_some() && party.session == session).then_some(WaitLink::Session),
+        let state = self.observed_state(name);
+        let holder = state.tickets().iter().find(|ticket| ticket.token() == Some(token));
+        let Some(holder) = holder else { return Vec::new() };
+        let is_nested = |lease| self.nesting.lock().ancestors(lease).any(|it| it == holder.lease());
+        let link_of = |party: &Participant| match holder.session() {
+            _ if Some(party.owner_hash) == holder.owner_hash() => Some(WaitLink::Own),
+            _ if is_nested(party.lease) => Some(WaitLink::Nested),
+            session => (session.is_some() && party.session == session).then_some(WaitLink::Session),
         };
         let waited: Vec<_> = self.index.lock().counts.waited(Bound::Unbounded).cloned().collect();
         let mut waits = Vec::new();
@@ -179,24 +182,24 @@ impl Locks {
         self: &Arc<Self>,
         name: &LockName,
     ) -> Result<Occupancy, SubmitError> {
-        self.occupancy_in(Lane::of_redis_read(self.key_of_holder(name)), name).await
+        self.occupancy_in(Flow::of_redis_read(self.key_of_holder(name)), name).await
     }
 
-    /// All are read in one lane: a renewal of several locks fails if the read of a released one is refused.
+    /// All are read in one flow: a renewal of several locks fails if the read of a released one is refused.
     pub(crate) async fn occupancies(
         self: &Arc<Self>,
         names: &[LockName],
     ) -> Result<Vec<Occupancy>, SubmitError> {
-        let lane = Lane::of_redis_read(names.iter().find_map(|name| self.key_of_holder(name)));
-        try_join_all(names.iter().map(|name| self.occupancy_in(lane.clone(), name))).await
+        let flow = Flow::of_redis_read(names.iter().find_map(|name| self.key_of_holder(name)));
+        try_join_all(names.iter().map(|name| self.occupancy_in(flow.clone(), name))).await
     }
 
     async fn occupancy_in(
         self: &Arc<Self>,
-        lane: Lane,
+        flow: Flow,
         name: &LockName,
     ) -> Result<Occupancy, SubmitError> {
-        let machine = self.current_machine(name, lane).await?;
+        let machine = self.current_machine(name, flow).await?;
         Ok(machine.map_or(Occupancy::Available, |machine| machine.occupancy(name)))
     }
 
@@ -205,7 +208,7 @@ impl Locks {
         name: &LockName,
         receipt: Receipt,
     ) -> Result<bool, SubmitError> {
-        let machine = self.current_machine(name, Lane::of_redis_read(None)).await?;
+        let machine = self.current_machine(name, Flow::of_redis_read(None)).await?;
         Ok(machine.is_some_and(|machine| machine.has_receipt(receipt)))
     }
 
@@ -232,7 +235,9 @@ impl Locks {
         name: &LockName,
         ticket: TicketId,
     ) -> Result<Option<Queued>, SubmitError> {
-        let entry = self.observe_foreign(name, self.read_lock(name).await.map_err(read_error)?);
+        let flows = &Flow { activity: Activity::Waiters, ..Flow::READ }.into();
+        let entry =
+            self.observe_foreign(name, self.read_lock(flows, name).await.map_err(read_error)?);
         let Some(snapshot) = entry.state.lock().last_snapshot().cloned() else { return Ok(None) };
         Ok(self.ask_machine(&entry, &snapshot, |machine| machine.place(ticket)))
     }
@@ -269,9 +274,10 @@ impl Locks {
         self: &Arc<Self>,
         name: &LockName,
         token: Token,
+        key: Option<KeyName>,
     ) -> Result<(bool, Option<Token>), SubmitError> {
-        let lane = if self.key_of_holder(name).is_some() { Lane::HOLDER_READ } else { Lane::READ };
-        let machine = self.current_machine(name, lane.of_current_key()).await?;
+        let flow = if self.key_of_holder(name).is_some() { Flow::HOLDER_READ } else { Flow::READ };
+        let machine = self.current_machine(name, Flow { key, ..flow }).await?;
         Ok(machine.unwrap_or_default().check(name, token))
     }
 

@@ -2,7 +2,11 @@
 //! callers.
 
 mod commit;
+mod confirmation;
+pub(crate) mod decide;
 mod input;
+pub(crate) mod outcome;
+pub(crate) mod pending;
 mod replies;
 mod session_checks;
 mod streak;
@@ -23,11 +27,13 @@ use crate::answers::refused;
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
-use crate::locks::decide::{BatchInput, BatchResult, acquire_of, decide};
-use crate::locks::entry::{LockEntry, PendingCommand, WorkItems};
-use crate::locks::outcome::Reply;
-use crate::locks::snapshot::RecordSnapshot;
+use crate::locks::cache::entry::{LockEntry, PendingCommand, WorkItems};
+use crate::locks::cache::snapshot::RecordSnapshot;
+use crate::locks::several::deadlock::PlannedRecords;
+use crate::locks::worker::decide::{BatchInput, BatchResult, acquire_of, decide};
+use crate::locks::worker::outcome::Reply;
 use crate::options::Scope;
+use crate::scheduler::Flows;
 use crate::sessions::SessionError;
 use crate::sessions::entry::SessionValidity;
 use session_checks::lacks_sessions;
@@ -80,14 +86,6 @@ impl CommandBatch {
             .iter()
             .any(|it| matches!(it.command, Renew(_) | RenewByToken(_) | Amend(_) | Shorten(_)))
     }
-
-    /// Whether a command may wait whose owner may hold other locks.
-    fn may_deadlock(&self) -> bool {
-        self.pending.iter().any(|pending| match &pending.command {
-            Command::Acquire(acquire) => !acquire.wait.is_zero() && acquire.owner_hash().is_some(),
-            _ => false,
-        })
-    }
 }
 
 enum BatchOutcome {
@@ -107,13 +105,13 @@ impl Locks {
     /// Works until there is nothing left to do.
     pub(crate) async fn run_worker(self: Arc<Self>, entry: Arc<LockEntry>) {
         let mut streak = Streak::new(self.context.now());
-        while let Some((work, items)) = entry.take_work(self.context.now(), &self.context.health) {
+        while let Some((flows, items)) = entry.take_work(self.context.now(), &self.context.health) {
             if self.context.health.is_stopping() {
                 let stopping = SubmitError::Unavailable(Unready::Stopping);
                 items.commands.into_iter().for_each(|mut pending| pending.fail(stopping));
                 continue;
             }
-            work.run(self.process(&entry, items)).await;
+            self.process(&flows, &entry, items).await;
             if let Some(pause) = streak.add_batch(self.context.now()) {
                 self.context.sleep(pause).await;
             }
@@ -122,9 +120,9 @@ impl Locks {
         self.finish_use(&entry.name);
     }
 
-    async fn process(self: &Arc<Self>, entry: &Arc<LockEntry>, items: WorkItems) {
+    async fn process(self: &Arc<Self>, flows: &Flows, entry: &Arc<LockEntry>, items: WorkItems) {
         let detaches = entry.detach_commands(&items.disconnects);
-        let (pending, sessions) = self.check_sessions(items.commands).await;
+        let (pending, sessions) = self.check_sessions(flows, items.commands).await;
         let started_at = self.context.now();
         let is_due = |at: Option<Moment>| at.is_some_and(|at| at <= started_at);
         let (fresh_from, extend_grace) = {
@@ -145,7 +143,7 @@ impl Locks {
         let mut backoff = BACKOFF_MIN;
         loop {
             batch.reject_stale(self.context.now());
-            let outcome = self.try_batch(entry, &mut batch).await;
+            let outcome = self.try_batch(flows, entry, &mut batch).await;
             // The write is settled, or cannot be any more.
             self.planned.lock().remove(&entry.name);
             match outcome {
@@ -179,6 +177,7 @@ impl Locks {
     /// session has ended.
     async fn check_sessions(
         &self,
+        flows: &Flows,
         pending: Vec<PendingCommand>,
     ) -> (Vec<PendingCommand>, BTreeMap<SessionId, SessionValidity>) {
         let mut sessions = BTreeMap::new();
@@ -186,7 +185,7 @@ impl Locks {
         let handles = pending.iter().map(|pending| session_of_command(&pending.command));
         let checked = join_all(handles.map(|handle| async move {
             match handle {
-                Some(handle) => self.sessions.ensure_alive(&handle).await.map(Some),
+                Some(handle) => self.sessions.ensure_alive(flows, &handle).await.map(Some),
                 None => Ok(None),
             }
         }));
@@ -204,29 +203,30 @@ impl Locks {
 
     async fn try_batch(
         self: &Arc<Self>,
+        flows: &Flows,
         entry: &Arc<LockEntry>,
         batch: &mut CommandBatch,
     ) -> BatchOutcome {
         let newest = batch.pending.iter().map(|pending| pending.received_at).max();
-        let snapshot = match self.snapshot(entry, batch.fresh_from).await {
+        let snapshot = match self.snapshot(flows, entry, batch.fresh_from).await {
             Ok(snapshot) => self.above_lost_writes(&entry.name, snapshot),
             Err(error) => return BatchOutcome::Failed(error),
         };
         let snapshot = RecordSnapshot { format: self.context.format(), ..snapshot };
-        let input = match self.batch_input(entry, batch, &snapshot.content.state).await {
+        let input = match self.batch_input(flows, entry, batch, &snapshot.content.state).await {
             Ok(input) => input,
             Err(error) => return BatchOutcome::Failed(error),
         };
         let renewed = renewed_sessions(&snapshot.content.state, &input);
         // The validity of grants counts from here, before the write begins.
         let at = self.context.now();
-        let decision = self.decide(entry, &snapshot, &input, batch, at);
+        let decision = self.decide(entry, &snapshot, &input, at);
         if !batch.checks_all_sessions && lacks_sessions(&snapshot.content.state, &input, &decision)
         {
             batch.checks_all_sessions = true;
             return BatchOutcome::Read;
         }
-        match self.reread_cycles(&decision, newest).await {
+        match self.reread_cycles(flows, &decision, newest).await {
             Ok(false) => {}
             Ok(true) => return BatchOutcome::Read,
             Err(error) => return BatchOutcome::Failed(error),
@@ -251,17 +251,17 @@ impl Locks {
             || needs_checkpoint
             || (concerns_clients && self.context.reads_may_be_stale)
         {
-            return self.commit(entry, batch, &snapshot, decision, at).await;
+            return self.commit(flows, entry, batch, &snapshot, decision, at).await;
         }
         // A decision without a write is only as recent as the read that it is based on.
         let newest = newest.filter(|_| !self.context.has(InjectedBug::AnswersFromCache));
         if newest.is_some_and(|newest| snapshot.read_at < newest) {
-            return match self.snapshot(entry, newest).await {
+            return match self.snapshot(flows, entry, newest).await {
                 Ok(_) => BatchOutcome::Read,
                 Err(error) => BatchOutcome::Failed(error),
             };
         }
-        match self.confirm_decision(entry, snapshot.expected, &decision).await {
+        match self.confirm_decision(flows, entry, snapshot.expected, &decision).await {
             Ok(true) => BatchOutcome::Decided { decision: Box::new(decision), at },
             Ok(false) => BatchOutcome::Again,
             Err(error) => BatchOutcome::Failed(error),
@@ -293,7 +293,6 @@ impl Locks {
         entry: &LockEntry,
         snapshot: &RecordSnapshot,
         input: &BatchInput,
-        batch: &CommandBatch,
         at: Moment,
     ) -> BatchResult {
         let wall = self.context.wall();
@@ -309,25 +308,24 @@ impl Locks {
             *kept = (is_busy || has_many).then_some(machine);
             decision
         };
-        if !batch.may_deadlock() {
-            return apply(input);
-        }
-        // One decision after the other, so that of two requests which would wait for each other the second is
-        // refused.
-        let mut planned = self.planned.lock();
         let decision = apply(input);
-        let cycles = self.cycles(&entry.name, &batch.pending, &decision, &planned);
+        if !decision.answers.iter().any(|answer| matches!(answer, Answer::Queued(_))) {
+            return decision;
+        }
+        // One search after the other, so that of two requests which would wait for each other the second is refused.
+        let mut planned = self.planned.lock();
+        planned.insert(entry.name.clone(), (snapshot.expected, decision.content.state.clone()));
+        let records = PlannedRecords { locks: self, planned: &planned };
+        let cycles = records.cycles(&entry.name, &snapshot.content.state, &decision.answers);
         if cycles.is_empty() {
-            planned.insert(entry.name.clone(), (snapshot.expected, decision.content.state.clone()));
             return decision;
         }
         let mut input = input.clone();
         for index in cycles.keys() {
-            if let Command::Acquire(acquire) = &mut input.commands[*index] {
-                acquire.wait = Duration::ZERO;
-            }
+            input.commands[*index] = Command::Tick;
         }
         let mut decision = apply(&input);
+        planned.insert(entry.name.clone(), (snapshot.expected, decision.content.state.clone()));
         for (index, cycle) in cycles {
             decision.answers[index] = Answer::Refused(Box::new(Refusal::Deadlock(cycle)));
         }

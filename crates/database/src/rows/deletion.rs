@@ -7,14 +7,14 @@ use tenure_core::{Row, SessionId, SubmitError, Unready, long_timer};
 use tenure_store::{Key, Revision};
 use tokio::sync::oneshot;
 
-use crate::backlog::BACKLOG_JITTER;
 use crate::conditional_write::WriteOutcome;
 use crate::context::unreadable_record;
 use crate::injected_bug::InjectedBug;
+use crate::maintenance_timers::MAINTENANCE_JITTER;
 use crate::options::Scope;
 use crate::rows::Rows;
 use crate::rows::record::{RowContent, RowRecord, row_of};
-use crate::scheduler::Lane;
+use crate::scheduler::{Flow, Flows};
 
 /// How long the record of a deleted row is kept. No creation from before the deletion can arrive later than that.
 const TOMBSTONE_RETENTION: Duration = Duration::from_secs(3600);
@@ -58,10 +58,10 @@ impl Rows {
             RowContent::Deleted { revision: last, .. }
                 if last.0 <= context.row_revision_floor(order) =>
             {
-                let kept = long_timer(TOMBSTONE_RETENTION) + context.jitter(BACKLOG_JITTER);
-                context.backlog.schedule_deletion(key.clone(), revision, context.now() + kept);
+                let kept = long_timer(TOMBSTONE_RETENTION) + context.jitter(MAINTENANCE_JITTER);
+                context.maintenance.schedule_deletion(key.clone(), revision, context.now() + kept);
             }
-            _ => context.backlog.cancel_deletion(key.clone(), order),
+            _ => context.maintenance.cancel_deletion(key.clone(), order),
         }
     }
 
@@ -72,7 +72,7 @@ impl Rows {
         }
         let mut ended = 0;
         for key in self.index.take_rows_of(id) {
-            match self.end_row(&key, id).await {
+            match self.end_row(&Flow::EXPIRY.into(), &key, id).await {
                 Ok(true) => ended += 1,
                 Ok(false) => {}
                 Err(error) => {
@@ -95,39 +95,45 @@ impl Rows {
         let (rows, (sender, receiver)) = (self.clone(), oneshot::channel());
         self.context.spawn(async move {
             // The caller may have disconnected.
-            let _ = sender.send(Lane::EXPIRY.run(rows.end_rows_of(id)).await);
+            let _ = sender.send(rows.end_rows_of(id).await);
         });
         receiver.await.unwrap_or_default()
     }
 
     /// Deletes a row if it is still bound to this ended session. Returns whether it was there.
-    pub(super) async fn end_row(&self, key: &Key, id: SessionId) -> Result<bool, SubmitError> {
+    pub(super) async fn end_row(
+        &self,
+        flows: &Flows,
+        key: &Key,
+        id: SessionId,
+    ) -> Result<bool, SubmitError> {
         let by_any = self.context.has(InjectedBug::EndsRowsOfFormerSessions);
-        self.delete_row_when(key, |row| row.session == Some(id) || by_any).await
+        self.delete_row_when(flows, key, |row| row.session == Some(id) || by_any).await
     }
 
     /// Deletes a row if `is_meant` applies to it, and retries while other clients change it. Returns whether it was deleted.
     pub(super) async fn delete_row_when(
         &self,
+        flows: &Flows,
         key: &Key,
         is_meant: impl Fn(&Row) -> bool,
     ) -> Result<bool, SubmitError> {
-        let mut seen = self.read_row(key).await?;
+        let mut seen = self.read_row(flows, key).await?;
         for _ in 0..TRIES_MAX {
             let Some(row) = seen.row().filter(|row| is_meant(row)) else {
                 if seen.is_fresh {
                     return Ok(false);
                 }
-                seen = self.confirmed_row(key, &seen).await?;
+                seen = self.confirmed_row(flows, key, &seen).await?;
                 continue;
             };
             let content = RowContent::deleted(
                 Some(row),
                 seen.next(self.context.row_revision_floor(seen.order)),
             );
-            match self.put_row(key, &seen, content, true).await {
+            match self.put_row(flows, key, &seen, content, true).await {
                 WriteOutcome::Written(_) | WriteOutcome::Overwritten => return Ok(true),
-                WriteOutcome::Conflict => seen = self.read_row(key).await?,
+                WriteOutcome::Conflict => seen = self.read_row(flows, key).await?,
                 WriteOutcome::Failed(error) => return Err(error),
                 WriteOutcome::Unknown => return Err(SubmitError::Unknown),
             }

@@ -9,24 +9,33 @@ use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::injected_bug::InjectedBug;
 use crate::rows::record::{TableRecord, row_of, table_key};
 use crate::rows::{CONFLICT_RETRY_DELAY, Rows};
+use crate::scheduler::Flows;
 
 /// Ids that a table leaves out after a failover, because lost writes may have issued them. Ids do not follow the revisions as
 /// tokens do: users store them in 32 bits.
 const IDS_SKIPPED_AFTER_FAILOVER: u64 = 2_000_000;
 
 impl Rows {
-    pub(crate) async fn make_table(&self, table: &TableName) -> Result<Answer, SubmitError> {
-        let created = self.count_rows(table, 1).await?.is_none();
-        self.set_made(table, true).await?;
+    pub(crate) async fn make_table(
+        &self,
+        flows: &Flows,
+        table: &TableName,
+    ) -> Result<Answer, SubmitError> {
+        let created = self.count_rows(flows, table, 1).await?.is_none();
+        self.set_made(flows, table, true).await?;
         Ok(Answer::TableMade { created })
     }
 
     /// Deletes one row after the other, each on the condition that it has not changed. Rows written meanwhile may
     /// remain.
-    pub(crate) async fn drop_table(&self, table: &TableName) -> Result<Answer, SubmitError> {
+    pub(crate) async fn drop_table(
+        &self,
+        flows: &Flows,
+        table: &TableName,
+    ) -> Result<Answer, SubmitError> {
         let mut deleted = 0;
-        let dropped = match self.delete_rows(table, &mut deleted).await {
-            Ok(()) => self.set_made(table, false).await,
+        let dropped = match self.delete_rows(flows, table, &mut deleted).await {
+            Ok(()) => self.set_made(flows, table, false).await,
             Err(error) => Err(error),
         };
         match dropped {
@@ -37,11 +46,16 @@ impl Rows {
         }
     }
 
-    async fn delete_rows(&self, table: &TableName, deleted: &mut usize) -> Result<(), SubmitError> {
+    async fn delete_rows(
+        &self,
+        flows: &Flows,
+        table: &TableName,
+        deleted: &mut usize,
+    ) -> Result<(), SubmitError> {
         let prefix = Prefix::new(table_key(table).as_str()).expect("a key is a prefix");
         let mut records = self.records(prefix, None);
-        while let Some((key, _)) = records.next().await? {
-            if row_of(&key).is_some() && self.delete_row_when(&key, |_| true).await? {
+        while let Some((key, _)) = records.next(flows).await? {
+            if row_of(&key).is_some() && self.delete_row_when(flows, &key, |_| true).await? {
                 *deleted += 1;
             }
         }
@@ -49,16 +63,25 @@ impl Rows {
     }
 
     /// Sets whether the table exists even without rows.
-    async fn set_made(&self, table: &TableName, made: bool) -> Result<(), SubmitError> {
-        let marked = self.change_table(table, |record| {
+    async fn set_made(
+        &self,
+        flows: &Flows,
+        table: &TableName,
+        made: bool,
+    ) -> Result<(), SubmitError> {
+        let marked = self.change_table(flows, table, |record| {
             record.made = made;
             Ok(())
         });
         marked.await.map(drop)
     }
 
-    pub(crate) async fn take_ids(&self, take: &TakeIds) -> Result<Answer, SubmitError> {
-        let taken = self.change_table(&take.table, |record| {
+    pub(crate) async fn take_ids(
+        &self,
+        flows: &Flows,
+        take: &TakeIds,
+    ) -> Result<Answer, SubmitError> {
+        let taken = self.change_table(flows, &take.table, |record| {
             record.made = true;
             record.ids.take(take)
         });
@@ -68,9 +91,10 @@ impl Rows {
     /// A table's own record, with the condition and the floor of its next write.
     async fn read_table(
         &self,
+        flows: &Flows,
         key: &Key,
     ) -> Result<(TableRecord, Expected, Option<u64>), SubmitError> {
-        let Found::Row(row) = self.context.get(key).await.map_err(read_error)? else {
+        let Found::Row(row) = self.context.get(flows, key).await.map_err(read_error)? else {
             return Ok((TableRecord::default(), Expected::Absent, None));
         };
         let record = TableRecord::decode(&row.value);
@@ -86,20 +110,21 @@ impl Rows {
     /// Changes a table's own record. Retries when others change it.
     async fn change_table<T>(
         &self,
+        flows: &Flows,
         table: &TableName,
         change: impl Fn(&mut TableRecord) -> Result<T, Refusal>,
     ) -> Result<Result<T, Refusal>, SubmitError> {
         let (started_at, key) = (self.context.now(), table_key(table));
         let _guard = self.lock_key(&key).await?;
         while self.context.now().since(started_at) < REQUEST_TIMEOUT {
-            let (mut record, expected, floor) = self.read_table(&key).await?;
+            let (mut record, expected, floor) = self.read_table(flows, &key).await?;
             let before = record.clone();
             let done = match change(&mut record) {
                 Ok(done) => done,
                 Err(refusal) => return Ok(Err(refusal)),
             };
             if record == before && !self.context.reads_may_be_stale {
-                match self.context.confirm(&key, expected).await {
+                match self.context.confirm(flows, &key, expected).await {
                     Ok(true) => return Ok(Ok(done)),
                     Ok(false) => continue,
                     Err(_) => return Err(SubmitError::Unknown),
@@ -110,10 +135,13 @@ impl Rows {
             let write =
                 ConditionalWrite { key: &key, value: Some(record.encode()), expected, floor };
             if self.context.has(InjectedBug::GivesIdsUnwritten) {
-                drop(self.context.store.write_if(&key, write.value, expected).await);
+                drop(self.context.write_once(flows, &key, write.value, expected).await);
                 return Ok(Ok(done));
             }
-            match self.context.write_with_timeout(write, |bytes| author.authorship_in(bytes)).await
+            match self
+                .context
+                .write_with_timeout(flows, write, |bytes| author.authorship_in(bytes))
+                .await
             {
                 WriteOutcome::Written(_) | WriteOutcome::Overwritten => return Ok(Ok(done)),
                 WriteOutcome::Conflict => {

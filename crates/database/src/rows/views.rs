@@ -15,6 +15,7 @@ use crate::rows::record::{
     RowContent, RowRecord, TableRecord, after_table, all_tables, parts_of, row_key, row_of,
     table_key,
 };
+use crate::scheduler::Flows;
 use crate::sessions::SessionStatus;
 
 /// Records read at once.
@@ -29,18 +30,22 @@ const READS_MAX: usize = 20;
 const SCANNED_MAX: usize = 10_000;
 
 impl Rows {
-    pub(crate) async fn row_view(&self, name: &RowName) -> Result<Option<RowView>, SubmitError> {
-        let row = self.live_row(&row_key(name)).await?;
+    pub(crate) async fn row_view(
+        &self,
+        flows: &Flows,
+        name: &RowName,
+    ) -> Result<Option<RowView>, SubmitError> {
+        let row = self.live_row(flows, &row_key(name)).await?;
         Ok(row.map(|row| RowView::new(name.key().clone(), &row)))
     }
 
     /// The row, unless its session has ended.
-    async fn live_row(&self, key: &Key) -> Result<Option<Row>, SubmitError> {
+    async fn live_row(&self, flows: &Flows, key: &Key) -> Result<Option<Row>, SubmitError> {
         for _ in 0..READS_MAX {
-            let seen = self.read_row(key).await?;
-            match self.ended_session_of(seen.row()).await? {
+            let seen = self.read_row(flows, key).await?;
+            match self.ended_session_of(flows, seen.row()).await? {
                 None => return Ok(seen.row().cloned()),
-                Some(id) if self.end_row(key, id).await? => return Ok(None),
+                Some(id) if self.end_row(flows, key, id).await? => return Ok(None),
                 // The row was written again and remains.
                 Some(_) => {}
             }
@@ -59,23 +64,29 @@ impl Rows {
         self.is_large(table) && rows * RARE_TOPIC_DIVISOR < self.index.count_in(table)
     }
 
-    pub(crate) async fn row_views(&self, page: &RowsPage<'_>) -> Result<RowsView, SubmitError> {
-        self.views_from(RecordSource::List, page).await
+    pub(crate) async fn row_views(
+        &self,
+        flows: &Flows,
+        page: &RowsPage<'_>,
+    ) -> Result<RowsView, SubmitError> {
+        self.views_from(flows, RecordSource::List, page).await
     }
 
     /// Reads only the rows that were observed with this topic.
     pub(crate) async fn indexed_views(
         &self,
+        flows: &Flows,
         page: &RowsPage<'_>,
         topic: &Topic,
     ) -> Result<RowsView, SubmitError> {
         let (topic, limit) =
             (TopicHash::of(page.table, topic), page.limit.clamp(1, INDEXED_ROWS_MAX));
-        self.views_from(RecordSource::Index { topic, limit }, page).await
+        self.views_from(flows, RecordSource::Index { topic, limit }, page).await
     }
 
     async fn views_from(
         &self,
+        flows: &Flows,
         source: RecordSource,
         page: &RowsPage<'_>,
     ) -> Result<RowsView, SubmitError> {
@@ -88,10 +99,10 @@ impl Rows {
         let after = Key::new(&after).ok().filter(|_| continues);
         let mut records = Records { source, ..self.records(prefix, after) };
         let (mut view, mut bytes, mut scanned) = (RowsView::default(), 0, 0);
-        while let Some((key, record)) = records.next().await? {
+        while let Some((key, record)) = records.next(flows).await? {
             let Some(name) = row_of(&key) else { continue };
             scanned += 1;
-            let row = self.row_of_record(&key, &record).await?;
+            let row = self.row_of_record(flows, &key, &record).await?;
             let is_wanted = |row: &Row| page.topic.is_none_or(|t| row.topic.as_ref() == Some(t));
             if let Some(row) = row.filter(is_wanted) {
                 bytes += row.value.as_str().len();
@@ -108,6 +119,7 @@ impl Rows {
 
     async fn row_of_record(
         &self,
+        flows: &Flows,
         key: &Key,
         record: &Versioned,
     ) -> Result<Option<Row>, SubmitError> {
@@ -116,11 +128,11 @@ impl Rows {
         let RowContent::Row(row) = record.content else { return Ok(None) };
         // Uses the known state of the session: a list does not read a session's record for each row.
         if let Some(id) = row.session
-            && let SessionStatus::Ended(..) = self.sessions.status(id).await?
+            && let SessionStatus::Ended(..) = self.sessions.status(flows, id).await?
         {
-            return match self.end_row(key, id).await? {
+            return match self.end_row(flows, key, id).await? {
                 true => Ok(None),
-                false => self.live_row(key).await,
+                false => self.live_row(flows, key).await,
             };
         }
         Ok(Some(row))
@@ -129,18 +141,20 @@ impl Rows {
     /// A table that was created explicitly or has rows.
     pub(crate) async fn table_view(
         &self,
+        flows: &Flows,
         table: &TableName,
     ) -> Result<Option<TableView>, SubmitError> {
-        self.count_rows(table, usize::MAX).await
+        self.count_rows(flows, table, usize::MAX).await
     }
 
     /// Counts the observed rows. The table is read only to learn whether it exists without any.
     pub(crate) async fn observed_table_view(
         &self,
+        flows: &Flows,
         table: &TableName,
     ) -> Result<Option<TableView>, SubmitError> {
         match self.index.count_in(table) {
-            0 => self.table_view(table).await,
+            0 => self.table_view(flows, table).await,
             rows => Ok(Some(TableView { table: table.clone(), rows })),
         }
     }
@@ -148,16 +162,17 @@ impl Rows {
     /// Like [`Self::table_view`], but stops at `rows_max` rows.
     pub(super) async fn count_rows(
         &self,
+        flows: &Flows,
         table: &TableName,
         rows_max: usize,
     ) -> Result<Option<TableView>, SubmitError> {
         let prefix = Prefix::new(table_key(table).as_str()).expect("a key is a prefix");
         let (mut records, mut rows, mut is_made) = (self.records(prefix, None), 0, false);
         while rows < rows_max
-            && let Some((key, record)) = records.next().await?
+            && let Some((key, record)) = records.next(flows).await?
         {
             if row_of(&key).is_some() {
-                rows += usize::from(self.row_of_record(&key, &record).await?.is_some());
+                rows += usize::from(self.row_of_record(flows, &key, &record).await?.is_some());
                 continue;
             }
             let record =
@@ -169,14 +184,15 @@ impl Rows {
 
     pub(crate) async fn table_views(
         &self,
+        flows: &Flows,
         after: Option<&TableName>,
         limit: usize,
     ) -> Result<TablesView, SubmitError> {
         let (mut view, mut last) = (TablesView::default(), after.cloned());
-        while let Some(table) = self.table_after(last.as_ref()).await? {
+        while let Some(table) = self.table_after(flows, last.as_ref()).await? {
             view.tables.extend(match self.context.scope {
-                Scope::All => self.observed_table_view(&table).await?,
-                Scope::Own => self.table_view(&table).await?,
+                Scope::All => self.observed_table_view(flows, &table).await?,
+                Scope::Own => self.table_view(flows, &table).await?,
             });
             if view.tables.len() >= limit.min(limits::PAGE_MAX) {
                 view.next = Some(table);
@@ -190,11 +206,11 @@ impl Rows {
     /// The next table of a user that has any record.
     async fn table_after(
         &self,
+        flows: &Flows,
         last: Option<&TableName>,
     ) -> Result<Option<TableName>, SubmitError> {
         let page = Page { after: last.map(after_table), limit: 1 };
-        let listed = self.context.store.list(&all_tables(), page).await;
-        self.context.note_response(&listed);
+        let listed = self.context.list(flows, &all_tables(), page).await;
         let first = listed.map_err(read_error)?.rows.into_iter().next();
         let table = first.and_then(|(key, _)| parts_of(&key).map(|(table, _)| table));
         Ok(table.filter(TableName::is_of_users))
@@ -222,7 +238,10 @@ pub(super) struct Records<'a> {
 }
 
 impl Records<'_> {
-    pub(super) async fn next(&mut self) -> Result<Option<(Key, Versioned)>, SubmitError> {
+    pub(super) async fn next(
+        &mut self,
+        flows: &Flows,
+    ) -> Result<Option<(Key, Versioned)>, SubmitError> {
         loop {
             if let Some(record) = self.page.next() {
                 return Ok(Some(record));
@@ -231,27 +250,31 @@ impl Records<'_> {
                 return Ok(None);
             }
             match self.source {
-                RecordSource::List => self.list_page().await?,
-                RecordSource::Index { topic, limit } => self.read_page(topic, limit).await?,
+                RecordSource::List => self.list_page(flows).await?,
+                RecordSource::Index { topic, limit } => self.read_page(flows, topic, limit).await?,
             }
         }
     }
 
-    async fn list_page(&mut self) -> Result<(), SubmitError> {
+    async fn list_page(&mut self, flows: &Flows) -> Result<(), SubmitError> {
         let page = Page { after: self.after.clone(), limit: ROWS_MAX };
-        let listed = self.rows.context.store.list(&self.prefix, page).await;
-        self.rows.context.note_response(&listed);
+        let listed = self.rows.context.list(flows, &self.prefix, page).await;
         let listed = listed.map_err(read_error)?;
         self.after = listed.rows.last().map(|(key, _)| key.clone()).or(self.after.take());
         (self.page, self.more) = (listed.rows.into_iter(), listed.more);
         Ok(())
     }
 
-    async fn read_page(&mut self, topic: TopicHash, limit: usize) -> Result<(), SubmitError> {
+    async fn read_page(
+        &mut self,
+        flows: &Flows,
+        topic: TopicHash,
+        limit: usize,
+    ) -> Result<(), SubmitError> {
         let page = Page { after: self.after.take(), limit };
         let keys = self.rows.index.keys_with(topic, &self.prefix, &page);
         (self.after, self.more) = (keys.last().cloned(), keys.len() == limit);
-        let reads = keys.iter().map(|key| self.rows.context.get(key));
+        let reads = keys.iter().map(|key| self.rows.context.get(flows, key));
         let found = try_join_all(reads).await.map_err(read_error)?;
         let records = keys.into_iter().zip(found).filter_map(|(key, found)| match found {
             Found::Row(record) => Some((key, record)),

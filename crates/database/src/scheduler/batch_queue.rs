@@ -6,8 +6,7 @@ use std::time::Duration;
 use tenure_runtime::Moment;
 use tenure_store::BATCH_BYTES_MAX;
 
-use crate::scheduler::lane::Lane;
-use crate::scheduler::queue::priority_of;
+use crate::scheduler::flow::Flow;
 
 /// Longest wait for other requests. An older call may be stuck, and delays none.
 pub(super) const BATCH_DELAY_MAX: Duration = Duration::from_millis(20);
@@ -18,7 +17,7 @@ const BUSY_REQUESTS: usize = 2;
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct MemberId {
     priority: usize,
-    lane: Lane,
+    flow: Flow,
     number: u64,
 }
 
@@ -36,8 +35,8 @@ struct RunningBatch {
 }
 
 impl MemberId {
-    pub(super) fn new(lane: Lane, number: u64) -> Self {
-        MemberId { priority: priority_of(&lane), lane, number }
+    pub(super) fn new(flow: Flow, number: u64) -> Self {
+        MemberId { priority: flow.priority(), flow, number }
     }
 
     pub(super) fn has_top_priority(&self) -> bool {
@@ -70,15 +69,15 @@ impl<T> BatchQueue<T> {
         (requests >= BUSY_REQUESTS && now < slow_at).then_some(slow_at)
     }
 
-    /// Takes a request, then those of its lane, then all by priority. Takes none if another batch has the first.
+    /// Takes a request, then those of its flow, then all by priority. Takes none if another batch has the first.
     pub(super) fn start(&mut self, first: &MemberId, keys_max: usize, now: Moment) -> Vec<T> {
         let Some((mut bytes, request)) = self.waiting.remove(first) else { return Vec::new() };
         let mut batch = vec![request];
-        let lane_start = MemberId { number: 0, ..first.clone() };
+        let flow_start = MemberId { number: 0, ..first.clone() };
         while batch.len() < keys_max {
-            let of_lane =
-                self.waiting.range(&lane_start..).next().filter(|(id, _)| id.lane == first.lane);
-            let Some((id, (more, _))) = of_lane.or(self.waiting.first_key_value()) else { break };
+            let of_flow =
+                self.waiting.range(&flow_start..).next().filter(|(id, _)| id.flow == first.flow);
+            let Some((id, (more, _))) = of_flow.or(self.waiting.first_key_value()) else { break };
             bytes += more;
             if bytes > BATCH_BYTES_MAX {
                 break;
@@ -103,21 +102,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batch_takes_its_own_lane_and_then_the_highest_priority() {
+    fn batch_takes_its_own_flow_and_then_the_highest_priority() {
         let mut queue = BatchQueue::new();
-        let lanes = [Lane::MAINTENANCE, Lane::READ, Lane::EXPIRY, Lane::SCAN, Lane::SCAN];
-        for (number, lane) in (0..).zip(lanes) {
-            queue.push(MemberId::new(lane, number), 0, number);
+        let flows = [Flow::MAINTENANCE, Flow::READ, Flow::EXPIRY, Flow::SCAN, Flow::SCAN];
+        for (number, flow) in (0..).zip(flows) {
+            queue.push(MemberId::new(flow, number), 0, number);
         }
         let mut start =
-            |number| queue.start(&MemberId::new(Lane::SCAN, number), 4, Moment::default());
+            |number| queue.start(&MemberId::new(Flow::SCAN, number), 4, Moment::default());
         assert_eq!(start(4), [4, 3, 2, 1]);
         assert!(start(3).is_empty());
     }
 
     #[test]
     fn batch_ends_at_the_limit_of_bytes() {
-        let (mut queue, id) = (BatchQueue::new(), |number| MemberId::new(Lane::READ, number));
+        let (mut queue, id) = (BatchQueue::new(), |number| MemberId::new(Flow::READ, number));
         (0..20).for_each(|number| queue.push(id(number), BATCH_BYTES_MAX / 8, ()));
         assert_eq!(queue.start(&id(0), 100, Moment::default()).len(), 8);
     }

@@ -2,15 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use tenure_store::{Found, Key, KeyWrite, Request, Store, StoreError, Written};
+use tenure_store::{Found, Key, KeyWrite, Store, StoreError, Written};
 
 /// A result for each request of a batch. `None`: it was skipped.
 type Responses<T> = Result<Vec<Option<T>>, StoreError>;
 
 pub(crate) trait Batchable: Clone + Send + Sync + 'static {
     type Response: Send;
-
-    fn as_request(&self) -> Request<'_>;
+    const IS_WRITE: bool;
 
     fn value_bytes(&self) -> usize;
 
@@ -29,10 +28,7 @@ pub(crate) trait Batchable: Clone + Send + Sync + 'static {
 /// A read.
 impl Batchable for Key {
     type Response = Found;
-
-    fn as_request(&self) -> Request<'_> {
-        Request::Get(self)
-    }
+    const IS_WRITE: bool = false;
 
     fn value_bytes(&self) -> usize {
         0
@@ -54,10 +50,7 @@ impl Batchable for Key {
 
 impl Batchable for KeyWrite {
     type Response = Written;
-
-    fn as_request(&self) -> Request<'_> {
-        self.into()
-    }
+    const IS_WRITE: bool = true;
 
     fn value_bytes(&self) -> usize {
         self.value.as_ref().map_or(0, |value| value.len())

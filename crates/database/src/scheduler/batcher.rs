@@ -1,5 +1,5 @@
-//! Lets requests that wait together share a call. Each waits for a turn of its own, and the first that gets one sends the
-//! others, too. So no lane gets fewer turns than without batches.
+//! Lets requests that wait together share a call. Each waits for a slot of its own, and the first that gets one sends the
+//! others, too. So no flow gets fewer slots than without batches.
 
 use std::sync::Arc;
 
@@ -10,9 +10,8 @@ use tokio::sync::{Notify, oneshot};
 
 use crate::scheduler::batch_queue::{BATCH_DELAY_MAX, BatchQueue, MemberId};
 use crate::scheduler::batchable::Batchable;
-use crate::scheduler::lane::{Activity, Lane};
-use crate::scheduler::queue::priority_of;
-use crate::scheduler::{Call, Scheduler, Turn};
+use crate::scheduler::flow::{Activity, Flows};
+use crate::scheduler::{Call, CallSlot, Scheduler};
 
 /// A larger value gains little from a batch, and would slow down the others.
 const BATCHED_VALUE_BYTES_MAX: usize = BATCH_BYTES_MAX / 8;
@@ -22,7 +21,6 @@ type SharedQueue<R> = Arc<Mutex<BatchQueue<Member<R>>>>;
 type MemberResult<R> = Result<Option<<R as Batchable>::Response>, StoreError>;
 
 pub(crate) struct Batcher<R: Batchable> {
-    /// The driver, without the scheduler.
     store: Arc<dyn Store>,
     scheduler: Arc<Scheduler>,
     /// Renewals have batches of their own, so that a slow batch of other work does not delay them.
@@ -46,11 +44,11 @@ struct Membership<'a, R: Batchable> {
     reply: oneshot::Receiver<MemberResult<R>>,
 }
 
-/// The turn of a batch. Dropping it starts the next batch.
-struct BatchTurn<R: Batchable> {
+/// The slot of a batch. Dropping it starts the next batch.
+struct BatchSlot<R: Batchable> {
     queue: SharedQueue<R>,
     first: MemberId,
-    turn: Turn,
+    slot: CallSlot,
 }
 
 impl<R: Batchable> Batcher<R> {
@@ -62,30 +60,36 @@ impl<R: Batchable> Batcher<R> {
     /// Executes a request in a batch of at most `keys_max`.
     pub(crate) async fn execute(
         &self,
+        flows: &Flows,
         request: &R,
         keys_max: usize,
     ) -> Result<R::Response, StoreError> {
-        let call = self.scheduler.call(request.as_request());
+        let call = self.scheduler.call(flows, R::IS_WRITE);
         if keys_max > 1
             && request.value_bytes() <= BATCHED_VALUE_BYTES_MAX
             && let Some(response) = self.execute_in_batch(&call, request, keys_max).await?
         {
             return Ok(response);
         }
-        self.scheduler.turn(&call).await?.run(request.send(&*self.store)).await
+        self.scheduler.slot(&call).await?.run(request.send(&*self.store)).await
     }
 
-    async fn execute_in_batch(&self, call: &Call, request: &R, keys_max: usize) -> MemberResult<R> {
+    async fn execute_in_batch(
+        &self,
+        call: &Call<'_>,
+        request: &R,
+        keys_max: usize,
+    ) -> MemberResult<R> {
         let runtime = &self.scheduler.runtime;
         let mut member = self.join(call, request);
-        if let Some(turn) = self.wait_for_turn(call, &member).await? {
+        if let Some(slot) = self.wait_for_slot(call, &member).await? {
             let batch = member.queue.lock().start(&member.id, keys_max, runtime.now());
-            let turn = BatchTurn { queue: member.queue.clone(), first: member.id.clone(), turn };
+            let slot = BatchSlot { queue: member.queue.clone(), first: member.id.clone(), slot };
             match batch.len() {
                 0 => {}
-                1 => return turn.turn.run(request.send(&*self.store)).await.map(Some),
+                1 => return slot.slot.run(request.send(&*self.store)).await.map(Some),
                 // In a task, because this caller may leave.
-                _ => runtime.spawn(Box::pin(turn.send(batch, self.store.clone()))),
+                _ => runtime.spawn(Box::pin(slot.send(batch, self.store.clone()))),
             }
         }
         match (&mut member.reply).await {
@@ -96,10 +100,10 @@ impl<R: Batchable> Batcher<R> {
         }
     }
 
-    fn join(&self, call: &Call, request: &R) -> Membership<'_, R> {
-        let lane = call.work.lane_with_min(priority_of).unwrap_or(Lane::READ);
-        let expects_others = lane.activity == Activity::KeepAliveRound;
-        let id = MemberId::new(lane, call.place.1);
+    fn join(&self, call: &Call<'_>, request: &R) -> Membership<'_, R> {
+        let flow = call.flows.most_urgent();
+        let expects_others = flow.activity == Activity::KeepAliveRound;
+        let id = MemberId::new(flow, call.order.1);
         let queue = if id.has_top_priority() { &self.renewals } else { &self.others };
         let ((sender, reply), wakeup) = (oneshot::channel(), Arc::new(Notify::new()));
         let member = Member { request: request.clone(), wakeup: wakeup.clone(), reply: sender };
@@ -112,11 +116,11 @@ impl<R: Batchable> Batcher<R> {
     }
 
     /// `None`: a batch has taken the request. After an error none will.
-    async fn wait_for_turn(
+    async fn wait_for_slot(
         &self,
-        call: &Call,
+        call: &Call<'_>,
         member: &Membership<'_, R>,
-    ) -> Result<Option<Turn>, StoreError> {
+    ) -> Result<Option<CallSlot>, StoreError> {
         if let Some(until) = member.delayed_until {
             self.scheduler.runtime.until(until, member.wakeup.notified()).await;
         }
@@ -128,21 +132,21 @@ impl<R: Batchable> Batcher<R> {
         tokio::select! {
             biased;
             () = taken => Ok(None),
-            turn = self.scheduler.turn(call) => match turn {
+            slot = self.scheduler.slot(call) => match slot {
                 Err(_) if !member.queue.lock().remove(&member.id) => Ok(None),
-                turn => turn.map(Some),
+                slot => slot.map(Some),
             },
         }
     }
 }
 
-impl<R: Batchable> BatchTurn<R> {
+impl<R: Batchable> BatchSlot<R> {
     async fn send(self, batch: Vec<Member<R>>, store: Arc<dyn Store>) {
         batch.iter().for_each(|member| member.wakeup.notify_one());
         let (requests, replies): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|member| (member.request, member.reply)).unzip();
-        let results = self.turn.run(R::send_all(requests, &*store)).await;
-        // Before the replies: a skipped request waits for another turn at the same place.
+        let results = self.slot.run(R::send_all(requests, &*store)).await;
+        // Before the replies: a skipped request waits for another slot in its old order.
         drop(self);
         let results: Vec<_> = match results {
             Ok(results) => results.into_iter().map(Ok).collect(),
@@ -155,9 +159,9 @@ impl<R: Batchable> BatchTurn<R> {
     }
 }
 
-impl<R: Batchable> Drop for BatchTurn<R> {
+impl<R: Batchable> Drop for BatchSlot<R> {
     fn drop(&mut self) {
-        let now = self.turn.scheduler.runtime.now();
+        let now = self.slot.scheduler.runtime.now();
         if let Some(next) = self.queue.lock().end(&self.first, now) {
             next.wakeup.notify_one();
         }

@@ -10,25 +10,31 @@ use tenure_store::Expected;
 
 use crate::answers::refused;
 use crate::conditional_write::WriteOutcome;
+use crate::scheduler::Flows;
 use crate::sessions::record::{SessionRecord, hash_of};
 use crate::sessions::{SessionError, Sessions};
 
 impl Sessions {
     /// Opens a session. If the client chose a request id, the session's id and secret are derived from it, so that a
     /// repeated request finds the session at any coordinator.
-    pub(crate) async fn open(&self, open: &OpenSession) -> Result<Answer, SubmitError> {
+    pub(crate) async fn open(
+        &self,
+        flows: &Flows,
+        open: &OpenSession,
+    ) -> Result<Answer, SubmitError> {
         if open.ttl < limits::TTL_MIN || open.ttl > limits::TTL_MAX {
             let why = "must be 100 ms to 366 days";
             return Ok(refused(Refusal::Invalid { field: "ttl", why }));
         }
+        let handle = self.new_handle(open);
         let max = open.caller.quota.as_ref().and_then(|quota| quota.sessions_max);
         if let Some(max) = max
             && self.count_of(&open.caller.key) >= max as usize
+            && !self.is_alive(handle.id)
         {
             let limit = DeniedBy { limit: "sessions", max: u64::from(max) };
             return Ok(refused(Refusal::Limit(limit)));
         }
-        let handle = self.new_handle(open);
         let record = SessionRecord {
             author: self.context.author(),
             secret_sha256: hash_of(&handle.secret),
@@ -42,7 +48,7 @@ impl Sessions {
             closed_on: None,
         };
         let started_at = self.context.now();
-        match self.write_record(handle.id, &record, Expected::Absent).await {
+        match self.write_record(flows, handle.id, &record, Expected::Absent).await {
             WriteOutcome::Written(revision) => {
                 self.observe_own_write(handle.id, revision, record, started_at);
                 Ok(opened(
@@ -53,7 +59,9 @@ impl Sessions {
             }
             WriteOutcome::Failed(error) => Err(error),
             WriteOutcome::Unknown => Err(SubmitError::Unknown),
-            WriteOutcome::Conflict | WriteOutcome::Overwritten => self.reopened(handle, open).await,
+            WriteOutcome::Conflict | WriteOutcome::Overwritten => {
+                self.reopened(flows, handle, open).await
+            }
         }
     }
 
@@ -80,10 +88,11 @@ impl Sessions {
 
     async fn reopened(
         &self,
+        flows: &Flows,
         handle: SessionHandle,
         open: &OpenSession,
     ) -> Result<Answer, SubmitError> {
-        match self.extend(&handle).await {
+        match self.extend(flows, &handle).await {
             Ok((until, ttl)) => {
                 if ttl != open.ttl {
                     return Ok(refused(Refusal::RequestIdReused));

@@ -6,10 +6,11 @@ use std::time::Duration;
 use tenure_core::{SessionEnd, SessionId, SubmitError, Unready, long_timer};
 use tenure_store::{Expected, Revision};
 
-use crate::backlog::BACKLOG_JITTER;
 use crate::conditional_write::WriteOutcome;
 use crate::injected_bug::InjectedBug;
+use crate::maintenance_timers::MAINTENANCE_JITTER;
 use crate::options::Scope;
+use crate::scheduler::Flows;
 use crate::sessions::entry::SessionEntry;
 use crate::sessions::record::{SessionRecord, session_key};
 use crate::sessions::{RELEASE_DELAY, Sessions};
@@ -31,8 +32,8 @@ impl Sessions {
     pub(crate) fn schedule_deletion(&self, id: SessionId, entry: &SessionEntry) {
         let state = entry.state.lock();
         let Some((revision, record)) = &state.row else { return };
-        let kept = long_timer(ENDED_RETENTION) + self.context.jitter(BACKLOG_JITTER);
-        self.context.backlog.schedule_deletion(
+        let kept = long_timer(ENDED_RETENTION) + self.context.jitter(MAINTENANCE_JITTER);
+        self.context.maintenance.schedule_deletion(
             session_key(id),
             *revision,
             state.seen + record.ttl + kept,
@@ -43,20 +44,22 @@ impl Sessions {
     /// revision: one of them wins.
     pub(super) async fn end_expired(
         &self,
+        flows: &Flows,
         id: SessionId,
         entry: &SessionEntry,
         mut row: (Revision, SessionRecord),
     ) {
         if self.context.has(InjectedBug::EndsUnconditionally) {
             entry.state.lock().row = None;
-            row = self.row(id, entry).await.ok().flatten().unwrap_or(row);
+            row = self.row(flows, id, entry).await.ok().flatten().unwrap_or(row);
         }
-        self.mark_ended(id, entry, row, SessionEnd::Expired).await;
+        self.mark_ended(flows, id, entry, row, SessionEnd::Expired).await;
     }
 
     /// Writes that a session has ended. Returns how it ended, by this write or an earlier one. `None`: not known.
     pub(crate) async fn mark_ended(
         &self,
+        flows: &Flows,
         id: SessionId,
         entry: &SessionEntry,
         (revision, record): (Revision, SessionRecord),
@@ -69,7 +72,7 @@ impl Sessions {
         let is_swept = self.context.scope == Scope::Own && end == SessionEnd::Closed;
         let closed_on = is_swept.then(|| self.context.wall());
         let record = SessionRecord { author, ended: Some(end.clone()), closed_on, ..record };
-        let written = self.write_record(id, &record, Expected::Revision(revision)).await;
+        let written = self.write_record(flows, id, &record, Expected::Revision(revision)).await;
         match written {
             WriteOutcome::Written(revision) => {
                 self.context.metrics.count_expired(usize::from(end == SessionEnd::Expired));

@@ -9,10 +9,10 @@ use tenure_store::{Expected, Revision};
 use crate::conditional_write::WriteOutcome;
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
-use crate::scheduler::{Activity, Lane};
+use crate::scheduler::{Activity, Flow, Flows};
 use crate::sessions::entry::{SessionEntry, SessionValidity, unmatchable_secret};
 use crate::sessions::record::SessionRecord;
-use crate::sessions::{SessionError, Sessions, rounds};
+use crate::sessions::{SessionError, Sessions};
 
 /// The session is alive, but its record has just been changed by another write.
 const RECORD_CHANGED: SessionError =
@@ -22,24 +22,16 @@ impl Sessions {
     /// Extends a session by a keep-alive. Returns until when the client may consider it valid, and its TTL.
     pub(crate) async fn extend(
         &self,
+        flows: &Flows,
         handle: &SessionHandle,
     ) -> Result<(Moment, Duration), SessionError> {
-        let entry = self.entry(handle.id);
-        let row = self.row(handle.id, &entry).await.map_err(SessionError::Submit)?;
-        match row {
-            Some((_, record)) if record.has_secret(&handle.secret) => {
-                let mut lane = self.keep_alive_lane(handle.id);
-                let idle_for = entry.state.lock().idle_for(self.context.now());
-                // Without the `keep_alive_mutex`, so that no other request of the session waits, too.
-                if rounds::may_wait(record.ttl, idle_for, self.count())
-                    && self.rounds.wait(&self.context).await
-                {
-                    lane.activity = Activity::KeepAliveRound;
-                }
-                lane.run(self.write_keep_alive(handle.id)).await
-            }
-            _ => Err(SessionError::Ended(SessionEnd::Unknown)),
-        }
+        self.check(flows, handle)
+            .await
+            .map_err(SessionError::Submit)?
+            .map_err(SessionError::Ended)?;
+        let is_of_round = flows.most_urgent().activity == Activity::KeepAliveRound;
+        let own = self.keep_alive_flow(handle.id).into();
+        self.write_keep_alive(if is_of_round { flows } else { &own }, handle.id).await
     }
 
     /// Like [`Self::extend`], for a client that has proved its identity by something other than the session's secret.
@@ -47,15 +39,19 @@ impl Sessions {
         &self,
         id: SessionId,
     ) -> Result<(Moment, Duration), SessionError> {
-        self.keep_alive_lane(id).run(self.write_keep_alive(id)).await
+        self.write_keep_alive(&self.keep_alive_flow(id).into(), id).await
     }
 
     /// For all that holds the `keep_alive_mutex` of a session, because its keep-alives wait for that.
-    pub(super) fn keep_alive_lane(&self, id: SessionId) -> Lane {
-        Lane { key: self.live.lock().key_of(id).cloned(), ..Lane::KEEP_ALIVE }
+    pub(super) fn keep_alive_flow(&self, id: SessionId) -> Flow {
+        Flow { key: self.live.lock().key_of(id).cloned(), ..Flow::KEEP_ALIVE }
     }
 
-    async fn write_keep_alive(&self, id: SessionId) -> Result<(Moment, Duration), SessionError> {
+    async fn write_keep_alive(
+        &self,
+        flows: &Flows,
+        id: SessionId,
+    ) -> Result<(Moment, Duration), SessionError> {
         let requested_at = self.context.now();
         let entry = self.entry(id);
         let _guard = entry.keep_alive_mutex.lock().await;
@@ -63,7 +59,7 @@ impl Sessions {
             return Err(SessionError::Submit(SubmitError::Unavailable(Unready::StoreDown)));
         }
         loop {
-            let row = self.row(id, &entry).await.map_err(SessionError::Submit)?;
+            let row = self.row(flows, id, &entry).await.map_err(SessionError::Submit)?;
             let Some((revision, record)) = row else {
                 return Err(SessionError::Ended(SessionEnd::Unknown));
             };
@@ -80,7 +76,7 @@ impl Sessions {
             let keep_alives = record.keep_alives + raised;
             let next = record.with_keep_alives(self.context.author(), keep_alives);
             let ttl = next.ttl;
-            match self.write_record(id, &next, Expected::Revision(revision)).await {
+            match self.write_record(flows, id, &next, Expected::Revision(revision)).await {
                 WriteOutcome::Written(revision) => {
                     self.observe_own_write(id, revision, next, started_at);
                     let has_bug = self.context.has(InjectedBug::PromisesFromAnswer);
@@ -104,13 +100,14 @@ impl Sessions {
     /// Confirms that a session is alive by a recent keep-alive of this coordinator. Writes one if necessary.
     pub(crate) async fn ensure_alive(
         &self,
+        flows: &Flows,
         handle: &SessionHandle,
     ) -> Result<SessionValidity, SessionError> {
         let entry = self.entry(handle.id);
         if let Some(validity) = self.known_alive(handle, &entry)? {
             return Ok(validity);
         }
-        let (until, _) = self.extend(handle).await?;
+        let (until, _) = self.extend(flows, handle).await?;
         let validity = entry.state.lock().validity(handle.id, handle.secret, until);
         validity.ok_or(RECORD_CHANGED)
     }
@@ -172,9 +169,10 @@ impl Sessions {
     /// Extends a session. Returns its TTL and the grants that it lost recently.
     pub(crate) async fn keep_alive(
         &self,
+        flows: &Flows,
         handle: &SessionHandle,
     ) -> Result<(Duration, Vec<LostGrant>), SessionError> {
-        let (_, ttl) = self.extend(handle).await?;
+        let (_, ttl) = self.extend(flows, handle).await?;
         let entry = self.entry(handle.id);
         let mut state = entry.state.lock();
         let mut lost = state.lost_since(self.context.now(), ttl * 2);

@@ -26,16 +26,17 @@ impl Sessions {
     /// too. If this fails, those that observed the loss still report it.
     pub(crate) async fn record_lost_grants(&self, changes: &[Change]) {
         for (id, lost) in changes.iter().filter_map(lost_by) {
-            self.keep_alive_lane(id).run(self.record_lost_grant(id, lost)).await;
+            self.record_lost_grant(id, lost).await;
         }
     }
 
     async fn record_lost_grant(&self, id: SessionId, lost: LostGrant) {
+        let flows = &self.keep_alive_flow(id).into();
         let entry = self.entry(id);
         let _guard = entry.keep_alive_mutex.lock().await;
         let started_at = self.context.now();
         while self.context.now().since(started_at) < REQUEST_TIMEOUT {
-            let Ok(Some((revision, mut record))) = self.row(id, &entry).await else {
+            let Ok(Some((revision, mut record))) = self.row(flows, id, &entry).await else {
                 break;
             };
             if record.ended.is_some() || record.lost.len() >= limits::LOST_GRANTS_MAX {
@@ -43,7 +44,7 @@ impl Sessions {
             }
             record.author = self.context.author();
             record.lost.push((record.keep_alives, lost.clone()));
-            match self.write_record(id, &record, Expected::Revision(revision)).await {
+            match self.write_record(flows, id, &record, Expected::Revision(revision)).await {
                 WriteOutcome::Written(revision) => {
                     self.observe(id, revision, record);
                     break;

@@ -4,10 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tenure_core::SessionHandle;
 use tenure_runtime::Moment;
 use tokio::sync::Notify;
 
 use crate::context::Context;
+use crate::scheduler::{Activity, Flow};
+use crate::sessions::Sessions;
 
 const ROUND_TIME: Duration = Duration::from_millis(250);
 /// From this TTL on, clients wait about a second for the response before they try another server.
@@ -20,21 +23,21 @@ const SESSIONS_MIN: usize = 100;
 const SINGLE_ROUNDS_MAX: usize = 2;
 const ROUNDS_PAUSE: Duration = Duration::from_secs(10);
 
-tokio::task_local! {
-    static MAY_WAIT: ();
+impl Sessions {
+    /// Waits for the end of the current round, and returns its flow. `None`: this keep-alive joins none.
+    pub(crate) async fn wait_for_round(&self, handle: &SessionHandle) -> Option<Flow> {
+        let (ttl, idle_for) = self.known(handle.id).and_then(|entry| {
+            let state = entry.state.lock();
+            let (_, record) = state.row.as_ref().filter(|it| it.1.has_secret(&handle.secret))?;
+            Some((record.ttl, state.idle_for(self.context.now())))
+        })?;
+        (may_wait(ttl, idle_for, self.count()) && self.rounds.wait(&self.context).await)
+            .then(|| Flow { activity: Activity::KeepAliveRound, ..self.keep_alive_flow(handle.id) })
+    }
 }
 
-/// Runs a keep-alive that no other work waits for. It may be delayed by about 250 ms, to share a write with others.
-pub fn as_periodic<F: Future>(keep_alive: F) -> impl Future<Output = F::Output> {
-    MAY_WAIT.scope((), keep_alive)
-}
-
-/// Whether the keep-alive of this task may wait for a round, `idle_for` after the previous one.
-pub(super) fn may_wait(ttl: Duration, idle_for: Duration, sessions: usize) -> bool {
-    MAY_WAIT.try_with(|()| ()).is_ok()
-        && sessions >= SESSIONS_MIN
-        && ttl >= TTL_MIN
-        && idle_for.abs_diff(ttl / 3) <= DUE_TOLERANCE
+fn may_wait(ttl: Duration, idle_for: Duration, sessions: usize) -> bool {
+    sessions >= SESSIONS_MIN && ttl >= TTL_MIN && idle_for.abs_diff(ttl / 3) <= DUE_TOLERANCE
 }
 
 #[derive(Default)]

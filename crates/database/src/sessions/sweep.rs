@@ -12,7 +12,7 @@ use tenure_store::{Expected, Page, Prefix};
 
 use crate::context::Context;
 use crate::options::Scope;
-use crate::scheduler::Lane;
+use crate::scheduler::Flow;
 use crate::sessions::Sessions;
 use crate::sessions::end::ENDED_RETENTION;
 use crate::sessions::record::{SESSIONS, SessionRecord, session_key};
@@ -29,7 +29,7 @@ impl Sessions {
         if self.context.scope == Scope::Own {
             let (sweep, running) = (sweep(self.context.clone()), self.sweeps.subscribe());
             self.context.spawn_until_stopped(async move {
-                Lane::MAINTENANCE.run(sweep).await;
+                sweep.await;
                 drop(running);
             });
         }
@@ -42,14 +42,15 @@ impl Sessions {
 
 /// Begins at a random id, so that records which stay hide no others. What fails is left to later sweeps.
 async fn sweep(context: Arc<Context>) {
+    let flows = &Flow::MAINTENANCE.into();
     let prefix = Prefix::new(SESSIONS).expect("a word is a prefix");
     let after = Some(session_key(SessionId(context.runtime.random() >> 2)));
     let page = Page { after, limit: SAMPLED_MAX };
-    let Ok(listed) = context.store.list(&prefix, page).await else { return };
+    let Ok(listed) = context.list(flows, &prefix, page).await else { return };
     let old = listed.rows.iter().filter(|(_, row)| is_old(&row.value, context.wall()));
     let mut deletions = Vec::new();
     for (key, row) in old.take(DELETED_MAX) {
-        deletions.push(context.store.write_if(key, None, Expected::Revision(row.revision)));
+        deletions.push(context.write_once(flows, key, None, Expected::Revision(row.revision)));
     }
     join_all(deletions).await;
 }

@@ -10,11 +10,10 @@ use tenure_core::{SubmitError, Unready};
 use tenure_store::{Capabilities, Expected, Found, Key, Position, StoreError, Written};
 
 use super::{Progress, RETRY_DELAY, TEST_RECORD, Watcher, everything};
-use crate::conditional_write::ConditionalWrite;
 use crate::context::{REQUEST_TIMEOUT, read_error};
-use crate::locks::record::LOCKS;
+use crate::locks::stored::record::LOCKS;
 use crate::options::Scope;
-use crate::scheduler::Lane;
+use crate::scheduler::Flow;
 
 /// How long the watch may take before the test record is written: if the database pushes one stream, and if the driver reads the
 /// changes. These only save writes.
@@ -38,7 +37,7 @@ impl Watcher {
         if self.context.scope == Scope::Own {
             return Ok(false);
         }
-        let wait = Lane::CATCH_UP.run(self.await_watch()).map(|it| it.map_err(read_error)).boxed();
+        let wait = self.await_watch().map(|it| it.map_err(read_error)).boxed();
         let deadline = self.context.now() + REQUEST_TIMEOUT;
         let result = self.context.runtime.until(deadline, self.watch_wait.run(wait)).await;
         result.unwrap_or(Err(SubmitError::Unavailable(Unready::StoreDown)))
@@ -70,7 +69,9 @@ impl Watcher {
         let store = &self.context.store;
         loop {
             let observed = self.progress.borrow().as_ref().map(|it| store.position(&it.cursor));
-            let Some(cursor) = store.latest_cursor().await? else { return Ok(None) };
+            let cursor =
+                self.context.scheduler.run(&Flow::CATCH_UP.into(), store.latest_cursor()).await;
+            let Some(cursor) = cursor? else { return Ok(None) };
             let latest = store.position(&cursor);
             match observed {
                 Some(observed) if latest.includes(&observed) => return Ok(Some(latest)),
@@ -88,7 +89,7 @@ impl Watcher {
 
     async fn list_locks(self: &Arc<Self>) -> Result<(), SubmitError> {
         match self.context.reads_may_be_stale {
-            true => Lane::SCAN.run(self.read_after_own_write()).await.map_err(read_error),
+            true => self.read_after_own_write().await.map_err(read_error),
             false => self.read_prefix(LOCKS).await,
         }
     }
@@ -96,7 +97,7 @@ impl Watcher {
     /// Writes the test record, and reads all records until the list includes that write.
     async fn read_after_own_write(self: &Arc<Self>) -> Result<(), StoreError> {
         let (started_at, own) = (self.context.now(), self.replace_test_record().await?);
-        while self.read_records(&everything()).await?.test_revision < Some(own) {
+        while self.read_records(Flow::SCAN, &everything()).await? < Some(own) {
             if self.context.now().since(started_at) >= REQUEST_TIMEOUT {
                 return Err(stale_reads());
             }
@@ -107,16 +108,16 @@ impl Watcher {
 
     /// Returns the revision of the write.
     async fn replace_test_record(&self) -> Result<u64, StoreError> {
+        let flows = &Flow::CATCH_UP.into();
         let (key, started_at) =
             (&Key::new(TEST_RECORD).expect("a word is a key"), self.context.now());
         while self.context.now().since(started_at) < REQUEST_TIMEOUT {
-            let expected = match self.context.get(key).await? {
+            let expected = match self.context.get(flows, key).await? {
                 Found::Row(last) => Expected::Revision(last.revision),
                 Found::Absent { .. } => Expected::Absent,
             };
             let value = Some(Bytes::from_static(TEST_RECORD.as_bytes()));
-            let write = ConditionalWrite { key, value, expected, floor: None };
-            if let Written::At(own) = self.context.send(&write).await? {
+            if let Written::At(own) = self.context.write_once(flows, key, value, expected).await? {
                 return Ok(own.order());
             }
             self.context.sleep(self.context.jitter(CONFLICT_RETRY_DELAY)).await;

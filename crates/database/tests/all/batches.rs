@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_core::{Acquire, Answer, Caller, Command, FormatVersion, KeyName, SessionHandle};
-use tenure_database::{Database, Options, Scope, as_periodic};
+use tenure_database::{Database, Options, Scope};
 use tenure_runtime::TokioRuntime;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -58,6 +58,13 @@ async fn open_sessions(server: &Database, count: usize) -> Vec<SessionHandle> {
     join_all((0..count).map(|_| open(server, SESSION_TTL))).await
 }
 
+async fn time_of_periodic(server: &Database, session: SessionHandle) -> Duration {
+    let began = Instant::now();
+    let answer = server.keep_alive_periodically(session).await.unwrap().answer;
+    assert!(matches!(answer, Answer::KeptAlive(_)), "{answer:?}");
+    began.elapsed()
+}
+
 #[tokio::test(start_paused = true)]
 async fn many_clients_share_writes() {
     let (store, server) = server().await;
@@ -77,7 +84,7 @@ async fn two_clients_are_not_delayed() {
     let (_, server) = server().await;
     let sessions = open_sessions(&server, 2).await;
     sleep(KEEP_ALIVE_INTERVAL).await;
-    let times = sessions.iter().map(|session| as_periodic(time_to_keep_alive(&server, *session)));
+    let times = sessions.iter().map(|session| time_of_periodic(&server, *session));
     assert_eq!(join_all(times).await, [CALL_TIME; 2]);
 }
 
@@ -161,7 +168,7 @@ async fn thousand_idle_sessions_need_four_writes_a_second() {
         let session = open(&server, SESSION_TTL).await;
         for round in 1..=3 {
             sleep_until(opened_at + KEEP_ALIVE_INTERVAL * round).await;
-            assert!(as_periodic(time_to_keep_alive(&server, session)).await < SESSION_TTL / 50);
+            assert!(time_of_periodic(&server, session).await < SESSION_TTL / 50);
         }
     }));
     let forget_openings = async {
@@ -177,7 +184,7 @@ async fn thousand_idle_sessions_need_four_writes_a_second() {
 async fn only_periodic_keep_alives_that_are_on_time_wait() {
     let (_, server) = server().await;
     let sessions = open_sessions(&server, 100).await;
-    let periodic = |index: usize| as_periodic(time_to_keep_alive(&server, sessions[index]));
+    let periodic = |index: usize| time_of_periodic(&server, sessions[index]);
     assert_eq!(periodic(0).await, CALL_TIME, "it is early");
     sleep(KEEP_ALIVE_INTERVAL).await;
     let (waiting, awaited) = tokio::join!(periodic(1), time_to_keep_alive(&server, sessions[1]));
@@ -193,7 +200,7 @@ async fn client_that_serves_its_sessions_in_turn_waits_for_two_rounds() {
     sleep(KEEP_ALIVE_INTERVAL - Duration::from_millis(450)).await;
     let mut waits = 0;
     for session in sessions {
-        waits += usize::from(as_periodic(time_to_keep_alive(&server, session)).await > CALL_TIME);
+        waits += usize::from(time_of_periodic(&server, session).await > CALL_TIME);
     }
     assert_eq!(waits, 2);
 }

@@ -284,3 +284,25 @@ async fn cancel_frees_the_remaining_locks_after_one_was_broken() {
     one.submit(Command::Cancel(Box::new(cancel))).await.unwrap();
     assert_eq!(holders(&one, "b").await, 0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn at_least_counts_from_the_last_lock_and_survives_a_hand_over() {
+    let server = coordinator(&store(), Scope::All).await;
+    let at_least = Duration::from_secs(30);
+    take(&server, Acquire { life: Life::Own(2 * at_least), ..acquire("b", LONG) }).await;
+    let first = granted(queue(&server, Acquire { at_least, ..both(None) }).await.1).await;
+    let hand_over = HandOver {
+        caller: caller(),
+        name: None,
+        lease: first.lease.unwrap().hash(),
+        life: None,
+        new_lease: LeaseRecord::Plain(lease()),
+        request: RequestName::Unnamed,
+    };
+    let answer = server.submit(Command::HandOver(hand_over.into())).await.unwrap().answer;
+    let Answer::Granted(second) = answer else { panic!("{answer:?}") };
+    release(&server, &second).await;
+    for lock in ["a", "b"] {
+        assert_eq!(server.lock(&name(lock)).await.unwrap().opens_in.as_secs(), 29, "{lock}");
+    }
+}

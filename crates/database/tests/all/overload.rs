@@ -8,7 +8,7 @@ use tenure_core::{
     Acquire, Answer, Caller, Command, Granted, KeyName, Release, Renew, RowKey, RowName,
     SubmitError, TableName, Target, Unready,
 };
-use tenure_database::{Database, Scope, on_behalf_of};
+use tenure_database::{Database, Scope};
 use tenure_store::Store;
 use tokio::task::JoinHandle;
 use tokio::time::{interval, sleep, timeout};
@@ -130,10 +130,9 @@ async fn flood_at_another_server_does_not_keep_a_holder_from_renewing() {
 async fn reads_of_one_key_do_not_delay_those_of_another() {
     let server = server().await;
     let read = |key: &str, number: usize| {
-        let (server, name) = (server.clone(), name(&format!("{key}/{number}")));
-        tokio::spawn(on_behalf_of(KeyName::new(key).ok(), async move {
-            server.lock(&name).await.is_ok()
-        }))
+        let name = name(&format!("{key}/{number}"));
+        let server = server.for_key(KeyName::new(key).ok());
+        tokio::spawn(async move { server.lock(&name).await.is_ok() })
     };
     (0..1_000).for_each(|number| drop(read("a", number)));
     assert!(timeout(SECOND, read("b", 0)).await.unwrap().unwrap());

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use tenure_core::{
-    Acquire, Amend, Answer, Break, Command, LeaseRecord, NameScope, NewTtl, Note, Occupancy,
-    Reason, Receipt, Release, Renew, SubmitError, Target,
+    Acquire, Amend, Answer, Command, LeaseRecord, NewTtl, Note, Occupancy, Receipt, Release, Renew,
+    RenewByToken, SubmitError, Target,
 };
 use tenure_database::{Database, Scope};
 use tenure_store::{Store, StoreError};
@@ -107,11 +107,15 @@ async fn key_that_a_client_has_changed_is_not_undone() {
 #[tokio::test(start_paused = true)]
 async fn ended_key_does_not_affect_the_other() {
     let server = coordinator(&store(), Scope::All).await;
-    answer(&server, acquire_both()).await;
+    let Answer::Granted(both) = answer(&server, acquire_both()).await else {
+        panic!("not granted")
+    };
     assert_eq!(answer(&server, amend("b")).await, Answer::Refused(Amend::SEVERAL_LOCKS.into()));
-    let (scope, reason) = (NameScope::All, Reason::new("test").unwrap());
-    let breaking = Break { caller: caller(), scope, name: name("a"), reason, token: None };
-    answer(&server, Command::Break(Box::new(breaking))).await;
+    let (token, attributes) = (both.locks[1].token, Default::default());
+    let longer = RenewByToken { name: name("b"), token, ttl: 2 * LONG, attributes };
+    answer(&server, Command::RenewByToken(longer.into())).await;
+    // Paused clock.
+    tokio::time::sleep(LONG + TTL).await;
     assert!(matches!(answer(&server, renew("a")).await, Answer::Refused(_)));
     assert!(matches!(answer(&server, renew("b")).await, Answer::Renewed(_)));
     let names = vec![name("a"), name("b")];

@@ -9,7 +9,7 @@ use tenure_core::{
     RowsPage, SubmitError, TableName, Target, Topic, WriteRow,
 };
 use tenure_database::{Database, Scope};
-use tenure_store::{Key, Reads, Store};
+use tenure_store::{Interceptor, Key, Reads, Request, Store, StoreError, intercept};
 
 use crate::counted_store::{Cost, CountedStore, UNREPORTED, Watches};
 use crate::fixture::*;
@@ -264,4 +264,41 @@ async fn program_lists_only_the_locks_with_a_prefix() {
     let pair = Pair::new(Scope::Own).await;
     assert_eq!(pair.reader.locks(&Page::by_name("old/7", "", 10)).await.unwrap().len(), 1);
     assert_eq!(pair.counted.take_cost().listed_rows, 1);
+}
+
+/// A list of everything takes a minute.
+struct SlowList;
+
+impl Interceptor for SlowList {
+    async fn execute<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
+        &self,
+        request: Request<'_>,
+        send: impl Fn() -> F + Send,
+    ) -> Result<T, StoreError> {
+        let result = send().await;
+        if matches!(request, Request::List(prefix) if prefix.as_str().is_empty()) {
+            // Paused clock.
+            tokio::time::sleep(Duration::from_secs(60)).await;
+        }
+        result
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn starting_server_follows_changes_during_its_list() {
+    for (watches, lists) in [(Watches::Report, 1), (Watches::Resync, 2)] {
+        let store = store();
+        let writer = coordinator(&store, Scope::All).await;
+        let counted = Arc::new(CountedStore::new(&store));
+        counted.watches.send_replace(watches);
+        let (slow, began) = (intercept(counted, Arc::new(SlowList)), tokio::time::Instant::now());
+        let write = async {
+            // Paused clock.
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            take(&writer, lasting("busy", Duration::ZERO)).await
+        };
+        let (server, _) = tokio::join!(coordinator(&slow, Scope::All), write);
+        assert_eq!(server.observed_holders(&name("busy")).len(), 1);
+        assert_eq!(began.elapsed().as_secs() / 60, lists);
+    }
 }

@@ -16,7 +16,6 @@ use hyper::service::Service;
 use parking_lot::Mutex;
 use tenure_api::{BadReason, Code};
 use tenure_core::KeyName;
-use tenure_database::on_behalf_of;
 use tokio::time::Instant;
 use tower::Service as _;
 
@@ -160,7 +159,7 @@ impl ConnectionContext {
             // Without axum's router, which makes several allocations for each request.
             Ok(_) if found.is_some() => {
                 let (app, peer) = (self.app.clone(), self.peer.clone());
-                caught(on_behalf_of(key, routes::answer(app, peer, request, found))).await
+                caught(routes::answer(app, peer, key, request, found)).await
             }
             Ok(_) => Box::pin(caught(self.route_other(request))).await,
         };

@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tenure_api::BadReason;
 use tenure_core::{LockName, RequestId, Role, SessionHandle, Token};
+use tenure_service::Service;
 
 use super::reply::{self, Format};
 use crate::app::App;
@@ -33,6 +34,7 @@ pub(super) type Names = [Range<usize>; 2];
 /// A request whose route is known.
 pub(super) struct Call {
     pub(super) app: App,
+    pub(super) service_of_key: Option<Box<Service>>,
     pub(super) peer: Peer,
     pub(super) parts: Parts,
     pub(super) kind: RequestKind,
@@ -44,6 +46,10 @@ pub(super) struct Call {
 }
 
 impl Call {
+    pub(super) fn service(&self) -> &Service {
+        self.service_of_key.as_deref().unwrap_or(&self.app.service)
+    }
+
     /// The key of the request, unless that is above its rate.
     pub(super) fn identify(&self) -> Result<Arc<Identity>, NotIdentified> {
         let identity = self.app.keys.identify(&self.parts.headers, &self.peer)?;

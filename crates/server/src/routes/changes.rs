@@ -168,7 +168,7 @@ async fn poll(
             }
             event = timeout_at(until, changes.next()) => event,
             () = call.app.drain.begun() => return Err(Error::draining(None)),
-            () = call.app.service.cut_off() => return Err(Error::unavailable(Unready::NoQuorum)),
+            () = call.service().cut_off() => return Err(Error::unavailable(Unready::NoQuorum)),
         };
         let Ok(event) = event else { break };
         match event {

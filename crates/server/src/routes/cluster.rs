@@ -26,14 +26,14 @@ pub(super) async fn show(call: Call) -> Result<Response, Error> {
     let cluster = members(&call).await?;
     let versions =
         cluster.members.iter().filter_map(|member| version_of(&call, member.id)).collect();
-    call.ok(&ClusterStatus::new(cluster, call.app.service.format_version().get(), versions))
+    call.ok(&ClusterStatus::new(cluster, call.service().format_version().get(), versions))
 }
 
 fn version_of(call: &Call, id: u64) -> Option<MemberVersion> {
     let (program, allowed) = match call.app.backend.downcast_ref::<Log>() {
         Some(log) => log.version_of(id).map(|node| (node.program, node.format_allowed))?,
         // A database does not rise by itself.
-        None => (build_info::program(), call.app.service.format_version()),
+        None => (build_info::program(), call.service().format_version()),
     };
     Some(MemberVersion::new(id, program.version, program.format_max.get(), allowed.get()))
 }

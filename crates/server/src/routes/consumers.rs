@@ -20,7 +20,7 @@ use crate::identity::Identity;
 pub(super) async fn get(call: Call) -> Result<Response, Error> {
     let (_, name) = consumer(&call)?;
     call.no_query()?;
-    let seen = call.app.service.consumer(name).await?;
+    let seen = call.service().consumer(name).await?;
     let mut response = call.ok(&seen)?;
     response.headers_mut().insert(header::ETAG, tables::tag(Revision(seen.revision)));
     Ok(response)
@@ -40,7 +40,7 @@ pub(super) async fn put(mut call: Call) -> Result<Response, Error> {
     let condition = tables::condition(&call.parts.headers)?;
     let body: ConsumerRequest = call.read().await?;
     let id = call.request_id(None)?;
-    let written = call.app.service.put_consumer(&caller, name, condition, body, id).await?;
+    let written = call.service().put_consumer(&caller, name, condition, body, id).await?;
     tables::written_with_tag(&call, written)
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn delete(call: Call) -> Result<Response, Error> {
     call.no_query()?;
     let condition = tables::condition(&call.parts.headers)?;
     let id = call.request_id(None)?;
-    let deleted = call.app.service.delete_consumer(&caller, name, condition, id).await?;
+    let deleted = call.service().delete_consumer(&caller, name, condition, id).await?;
     call.ok(&RowWritten { revision: deleted.revision.0 })
 }
 
@@ -67,7 +67,7 @@ pub(super) async fn delete(call: Call) -> Result<Response, Error> {
 )]
 pub(super) async fn list(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
-    call.ok(&call.app.service.consumers(&caller, call.query()?).await?)
+    call.ok(&call.service().consumers(&caller, call.query()?).await?)
 }
 
 /// The consumer in the path, if the key covers it. A key that may read changes may store its position.

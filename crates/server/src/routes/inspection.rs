@@ -16,7 +16,7 @@ use crate::error::Error;
 )]
 pub(super) async fn timeline(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
-    call.ok(&call.app.service.timeline(&caller, call.query()?).await?)
+    call.ok(&call.service().timeline(&caller, call.query()?).await?)
 }
 
 /// Past breaks, losses, failed runs, requests that gave up and long waits, newest first.
@@ -26,7 +26,7 @@ pub(super) async fn timeline(call: Call) -> Result<Response, Error> {
 )]
 pub(super) async fn incidents(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
-    call.ok(&call.app.service.incidents(&caller, call.query()?).await?)
+    call.ok(&call.service().incidents(&caller, call.query()?).await?)
 }
 
 /// What the holders of a lock wait for, up to the holders that wait for nothing.
@@ -37,7 +37,7 @@ pub(super) async fn incidents(call: Call) -> Result<Response, Error> {
 pub(super) async fn wait_chain(call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Read)?;
     call.no_query()?;
-    call.ok(&call.app.service.wait_chain(&caller, &name).await?)
+    call.ok(&call.service().wait_chain(&caller, &name).await?)
 }
 
 /// A search of the locks that the key covers, with names folded into folders.
@@ -47,5 +47,5 @@ pub(super) async fn wait_chain(call: Call) -> Result<Response, Error> {
 )]
 pub(super) async fn folders(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
-    call.ok(&call.app.service.folders(&caller, call.query()?).await?)
+    call.ok(&call.service().folders(&caller, call.query()?).await?)
 }

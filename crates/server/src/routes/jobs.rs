@@ -19,7 +19,7 @@ use crate::error::Error;
 pub(super) async fn plan(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Lock)?;
     let request: PlanJobRequest = call.read().await?;
-    call.ok(&call.app.service.plan_job(&caller, &name, request)?)
+    call.ok(&call.service().plan_job(&caller, &name, request)?)
 }
 
 /// Creates the job if there is none, and waits until the client should start it.
@@ -31,7 +31,7 @@ pub(super) async fn plan(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn wait(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Lock)?;
     let request: WaitForJobRequest = call.read().await?;
-    call.ok(&call.app.service.wait_for_job(&caller, name, request).await?)
+    call.ok(&call.service().wait_for_job(&caller, name, request).await?)
 }
 
 /// Begins a run and takes its lock, or says why not.
@@ -45,7 +45,7 @@ pub(super) async fn start(mut call: Call) -> Result<Response, Error> {
     let mut request: StartJobRequest = call.read().await?;
     request.session = call.session(request.session)?;
     request.request_id = call.request_id(request.request_id)?;
-    call.ok(&call.app.service.start_job(&caller, name, request).await?)
+    call.ok(&call.service().start_job(&caller, name, request).await?)
 }
 
 /// Records the end of a run and releases its lock.
@@ -58,7 +58,7 @@ pub(super) async fn finish(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Lock)?;
     let mut request: FinishJobRequest = call.read().await?;
     request.session = call.session(request.session)?;
-    call.ok(&call.app.service.finish_job(&caller, name, request).await?)
+    call.ok(&call.service().finish_job(&caller, name, request).await?)
 }
 
 /// Allows one more run, which does not move the next scheduled one.
@@ -70,7 +70,7 @@ pub(super) async fn finish(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn rerun(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Operator)?;
     let request: RerunJobRequest = call.read().await?;
-    call.ok(&call.app.service.rerun_job(&caller, name, request).await?)
+    call.ok(&call.service().rerun_job(&caller, name, request).await?)
 }
 
 /// One job.
@@ -82,7 +82,7 @@ pub(super) async fn rerun(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn one(call: Call) -> Result<Response, Error> {
     let (_, name) = call.lock(Role::Read)?;
     call.no_query()?;
-    call.ok(&call.app.service.job(&name).await?)
+    call.ok(&call.service().job(&name).await?)
 }
 
 /// Removes a job that is not running.
@@ -94,7 +94,7 @@ pub(super) async fn one(call: Call) -> Result<Response, Error> {
 pub(super) async fn remove(call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Operator)?;
     call.no_query()?;
-    call.ok(&call.app.service.remove_job(&caller, name).await?)
+    call.ok(&call.service().remove_job(&caller, name).await?)
 }
 
 /// A page of the jobs that the key covers.
@@ -104,5 +104,5 @@ pub(super) async fn remove(call: Call) -> Result<Response, Error> {
 )]
 pub(super) async fn list(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
-    call.ok(&call.app.service.jobs(&caller, call.query()?).await?)
+    call.ok(&call.service().jobs(&caller, call.query()?).await?)
 }

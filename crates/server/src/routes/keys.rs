@@ -132,7 +132,7 @@ async fn put(call: &Call, caller: &Identity, record: KeyRecord) -> Result<(), Er
 fn settled(call: &Call, caller: &Identity, reply: Reply) -> Result<(), Error> {
     match reply.answer {
         Answer::Done => Ok(()),
-        Answer::Refused(refusal) => Err(call.app.service.refused(*refusal, caller)),
+        Answer::Refused(refusal) => Err(call.service().refused(*refusal, caller)),
         other => Err(Error::bug(&format!("unexpected answer to a key: {other:?}"))),
     }
 }

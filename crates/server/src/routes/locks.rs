@@ -45,7 +45,7 @@ async fn acquired(
 ) -> Result<Response, Error> {
     request.session = call.session(request.session)?;
     request.request_id = call.request_id(request.request_id)?;
-    call.ok(&call.app.service.acquire(caller, request).await?)
+    call.ok(&call.service().acquire(caller, request).await?)
 }
 
 /// Renews a grant.
@@ -61,7 +61,7 @@ pub(super) async fn renew_lock(mut call: Call) -> Result<Response, Error> {
         ("leases", !request.leases.is_empty()),
         ("session", request.session.is_some()),
     ])?;
-    call.ok(&call.app.service.renew_lock(&caller, name, request).await?)
+    call.ok(&call.service().renew_lock(&caller, name, request).await?)
 }
 
 /// Renews a grant, many grants, or all grants of a session.
@@ -74,12 +74,12 @@ pub(super) async fn renew_many(mut call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Lock)?;
     let mut request: RenewRequest = call.read().await?;
     if !request.leases.is_empty() {
-        return call.ok(&call.app.service.renew_many(&caller, request).await?);
+        return call.ok(&call.service().renew_many(&caller, request).await?);
     }
     if request.lease.is_none() {
         request.session = call.session(request.session)?;
     }
-    call.ok(&call.app.service.renew(&caller, request).await?)
+    call.ok(&call.service().renew(&caller, request).await?)
 }
 
 /// Releases a grant, or cancels a request.
@@ -101,7 +101,7 @@ pub(super) async fn release_lock(mut call: Call) -> Result<Response, Error> {
     if request.lease.is_none() {
         request.session = call.session(request.session)?;
     }
-    call.ok(&call.app.service.release_lock(&caller, name, request).await?)
+    call.ok(&call.service().release_lock(&caller, name, request).await?)
 }
 
 /// Releases a grant, some of its locks, many grants, or all grants of a session; or cancels a request.
@@ -115,12 +115,12 @@ pub(super) async fn release_many(mut call: Call) -> Result<Response, Error> {
     let mut request: ReleaseRequest = call.read().await?;
     request.request_id = call.request_id(request.request_id)?;
     if !request.leases.is_empty() {
-        return call.ok(&call.app.service.release_many(&caller, request).await?);
+        return call.ok(&call.service().release_many(&caller, request).await?);
     }
     if request.lease.is_none() {
         request.session = call.session(request.session)?;
     }
-    call.ok(&call.app.service.release(&caller, request).await?)
+    call.ok(&call.service().release(&caller, request).await?)
 }
 
 /// Changes the mode of a held lock.
@@ -135,7 +135,7 @@ pub(super) async fn release_many(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn convert(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Lock)?;
     let request: ConvertRequest = call.read().await?;
-    call.ok(&call.app.service.convert(&caller, name, request, call.token()?).await?)
+    call.ok(&call.service().convert(&caller, name, request, call.token()?).await?)
 }
 
 /// Whether a token belongs to a live grant.
@@ -146,7 +146,7 @@ pub(super) async fn convert(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn check(mut call: Call) -> Result<Response, Error> {
     let (_, name) = call.lock(Role::Read)?;
     let request: CheckRequest = call.read().await?;
-    call.ok(&call.app.service.check(&name, request).await?)
+    call.ok(&call.service().check(&name, request).await?)
 }
 
 /// Releases a grant, and keeps its lock unavailable for some time.
@@ -157,7 +157,7 @@ pub(super) async fn check(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn release_with_delay(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Lock)?;
     let request: ReleaseWithDelayRequest = call.read().await?;
-    call.ok(&call.app.service.release_with_delay(&caller, name, request).await?)
+    call.ok(&call.service().release_with_delay(&caller, name, request).await?)
 }
 
 /// Takes a grant over from a process that passed its lease on: a new lease and a higher token, never free in between.
@@ -170,7 +170,7 @@ pub(super) async fn hand_over(mut call: Call) -> Result<Response, Error> {
     let mut request: HandOverRequest = call.read().await?;
     request.session = call.session(request.session)?;
     request.request_id = call.request_id(request.request_id)?;
-    call.ok(&call.app.service.hand_over(&caller, name, request).await?)
+    call.ok(&call.service().hand_over(&caller, name, request).await?)
 }
 
 /// One lock; an unused lock is free.
@@ -181,7 +181,7 @@ pub(super) async fn hand_over(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn one(call: Call) -> Result<Response, Error> {
     let (_, name) = call.lock(Role::Read)?;
     call.no_query()?;
-    call.ok(&call.app.service.lock(&name).await?)
+    call.ok(&call.service().lock(&name).await?)
 }
 
 /// A page of the locks that the key covers.
@@ -192,7 +192,7 @@ pub(super) async fn one(call: Call) -> Result<Response, Error> {
 pub(super) async fn list(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
     let query: LocksQuery = call.query()?;
-    call.ok(&call.app.service.locks(&caller, query).await?)
+    call.ok(&call.service().locks(&caller, query).await?)
 }
 
 /// An error for the first field that is given although the path names the lock.

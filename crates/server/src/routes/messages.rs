@@ -35,7 +35,8 @@ pub(super) async fn publish(mut call: Call) -> Result<Response, Error> {
     check_topic(&topic, &caller)?;
     call.no_query()?;
     let data = body::message(&call.parts.headers, std::mem::take(call.body.get_mut())).await?;
-    let receivers = call.app.messages.publish(Message { topic, data }).await?;
+    let receivers =
+        call.app.messages.publish_as(caller.name.clone(), Message { topic, data }).await?;
     call.app.metrics.published();
     call.ok(&Published { receivers })
 }
@@ -60,7 +61,7 @@ pub(super) async fn listen(call: Call) -> Result<Response, Error> {
                       send `Accept: text/event-stream`";
         return Err(Error::field("accept", BadReason::Range, detail));
     }
-    call.app.service.refuse_stream()?;
+    call.service().refuse_stream()?;
     let stream = MessageStream {
         listener: call.app.messages.listen(topics),
         counted: call.app.metrics.listener(),

@@ -17,7 +17,7 @@ use crate::error::Error;
 pub(super) async fn recall(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Operator)?;
     let request: RecallRequest = call.read().await?;
-    call.ok(&call.app.service.recall(&caller, name, request).await?)
+    call.ok(&call.service().recall(&caller, name, request).await?)
 }
 
 /// Ends a grant by force.
@@ -28,7 +28,7 @@ pub(super) async fn recall(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn break_grant(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Operator)?;
     let request: BreakRequest = call.read().await?;
-    call.ok(&call.app.service.break_grant(&caller, name, request).await?)
+    call.ok(&call.service().break_grant(&caller, name, request).await?)
 }
 
 /// Changes the size of a busy semaphore until it is idle.
@@ -39,5 +39,5 @@ pub(super) async fn break_grant(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn resize(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Operator)?;
     let request: ResizeRequest = call.read().await?;
-    call.ok(&call.app.service.resize(&caller, name, request).await?)
+    call.ok(&call.service().resize(&caller, name, request).await?)
 }

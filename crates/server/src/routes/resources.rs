@@ -25,7 +25,7 @@ pub(super) async fn begin(mut call: Call) -> Result<Response, Error> {
     let mut request: BeginRequest = call.read().await?;
     request.session = call.session(request.session)?;
     request.request_id = call.request_id(request.request_id)?;
-    call.ok(&call.app.service.begin_work(&caller, &name, request).await?)
+    call.ok(&call.service().begin_work(&caller, &name, request).await?)
 }
 
 /// Ends an operation that is done.
@@ -38,7 +38,7 @@ pub(super) async fn commit(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = resource(&call, Role::Write)?;
     let mut request: CommitRequest = call.read().await?;
     request.session = call.session(request.session)?;
-    call.ok(&call.app.service.commit_work(&caller, &name, request).await?)
+    call.ok(&call.service().commit_work(&caller, &name, request).await?)
 }
 
 /// Ends an operation that failed.
@@ -51,7 +51,7 @@ pub(super) async fn fail(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = resource(&call, Role::Write)?;
     let mut request: FailRequest = call.read().await?;
     request.session = call.session(request.session)?;
-    call.ok(&call.app.service.fail_work(&caller, &name, request).await?)
+    call.ok(&call.service().fail_work(&caller, &name, request).await?)
 }
 
 /// Notes the progress of an operation, and keeps its owner's session alive.
@@ -64,7 +64,7 @@ pub(super) async fn renew(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = resource(&call, Role::Write)?;
     let mut request: RenewWorkRequest = call.read().await?;
     request.session = call.session(request.session)?;
-    call.ok(&call.app.service.renew_work(&caller, &name, request).await?)
+    call.ok(&call.service().renew_work(&caller, &name, request).await?)
 }
 
 /// Takes over the operations of dead owners.
@@ -78,7 +78,7 @@ pub(super) async fn claim(mut call: Call) -> Result<Response, Error> {
     let mut request: ClaimRequest = call.read().await?;
     request.session = call.session(request.session)?;
     request.request_id = call.request_id(request.request_id)?;
-    call.ok(&call.app.service.claim_works(&caller, &kind, request).await?)
+    call.ok(&call.service().claim_works(&caller, &kind, request).await?)
 }
 
 /// One resource.
@@ -90,7 +90,7 @@ pub(super) async fn claim(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn one(call: Call) -> Result<Response, Error> {
     let (_, name) = resource(&call, Role::Read)?;
     call.no_query()?;
-    call.ok(&call.app.service.resource(&name).await?)
+    call.ok(&call.service().resource(&name).await?)
 }
 
 /// The resource with the id `claim`.
@@ -103,7 +103,7 @@ pub(super) async fn called_claim(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
     let name = covered(&call, &caller, "claim".to_owned())?;
     call.no_query()?;
-    call.ok(&call.app.service.resource(&name).await?)
+    call.ok(&call.service().resource(&name).await?)
 }
 
 /// A page of the resources that the key covers.
@@ -115,7 +115,7 @@ pub(super) async fn called_claim(call: Call) -> Result<Response, Error> {
 pub(super) async fn list(call: Call) -> Result<Response, Error> {
     let (caller, kind) = (call.caller(Role::Read)?, kind(&call)?);
     let query: ResourcesQuery = call.query()?;
-    call.ok(&call.app.service.resources(&caller, &kind, query).await?)
+    call.ok(&call.service().resources(&caller, &kind, query).await?)
 }
 
 /// A page of the kinds that have resources.
@@ -125,7 +125,7 @@ pub(super) async fn list(call: Call) -> Result<Response, Error> {
 )]
 pub(super) async fn kinds(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
-    call.ok(&call.app.service.resource_kinds(&caller, call.query()?).await?)
+    call.ok(&call.service().resource_kinds(&caller, call.query()?).await?)
 }
 
 /// The kind in the path.

@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use http::{HeaderValue, Method, Request, header};
 use parking_lot::Mutex;
 use tenure_api::Code;
+use tenure_core::KeyName;
 use tower::Service;
 
 use super::call::{Call, Names};
@@ -145,6 +146,7 @@ pub(crate) struct Answering {
 pub(crate) fn answer(
     app: App,
     peer: Peer,
+    key: Option<KeyName>,
     request: Request<Body>,
     found: Option<Found>,
 ) -> Answering {
@@ -157,7 +159,9 @@ pub(crate) fn answer(
         None => failed(Error::not_found("route")),
         Some(found) => {
             let (kind, Found { route, names }) = (found.kind(&parts.method), found);
-            route.serve(Call { app, peer, parts, kind, names, body: Mutex::new(body), format })
+            let service_of_key = key.and_then(|key| app.service.for_key(&key)).map(Box::new);
+            let body = Mutex::new(body);
+            route.serve(Call { app, service_of_key, peer, parts, kind, names, body, format })
         }
     };
     Answering { handler, route, format, is_head }
@@ -232,7 +236,7 @@ impl Service<Request<Body>> for Routes {
         Box::pin(async move {
             let found = find(request.uri().path());
             let peer = request.extensions().get::<Peer>().cloned().unwrap_or(Peer::UNKNOWN);
-            let (mut response, labels) = answer(app, peer, request, found).await;
+            let (mut response, labels) = answer(app, peer, None, request, found).await;
             response.extensions_mut().insert(labels);
             Ok(response)
         })

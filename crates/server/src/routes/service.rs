@@ -109,7 +109,7 @@ pub(super) async fn stats(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
     caller.must_cover_all()?;
     call.no_query()?;
-    call.ok(&call.app.service.stats(call.app.metrics.rates()).await?)
+    call.ok(&call.service().stats(call.app.metrics.rates()).await?)
 }
 
 /// Begins the shutdown: waiters get an error and come back, holders may renew for a while, then the server stops.
@@ -148,7 +148,7 @@ pub(super) async fn health(_: Call) -> Result<Response, Error> {
     responses((status = 200, body = str), (status = 503, body = Problem), (status = "default", body = Problem))
 )]
 pub(super) async fn ready(call: Call) -> Result<Response, Error> {
-    call.app.service.refuse_while_draining()?;
+    call.service().refuse_while_draining()?;
     let status = call.app.backend.status();
     if !status.ready {
         let mut error = Error::unavailable(status.reason.unwrap_or(Unready::Starting));

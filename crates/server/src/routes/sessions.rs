@@ -30,7 +30,7 @@ pub(super) async fn open(mut call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Lock)?;
     let mut request: OpenSessionRequest = call.read().await?;
     request.request_id = call.request_id(request.request_id)?;
-    let start = call.app.service.start_session(&caller, request).await?;
+    let start = call.service().start_session(&caller, request).await?;
     call.app.opened_sessions.add(&caller, &start.opened);
     let mut response = call.created(&start);
     if let Ok(location) = HeaderValue::from_str(&format!("/v1/sessions/{}", start.opened.id)) {
@@ -50,7 +50,7 @@ pub(super) async fn keep_alive(mut call: Call) -> Result<Response, Error> {
     let id = session_id(&call)?;
     let request: KeepAliveRequest = call.read().await?;
     let session = own_session(&call, id, request.session)?;
-    call.ok(&call.app.service.keep_alive(&caller, session).await?)
+    call.ok(&call.service().keep_alive(&caller, session).await?)
 }
 
 /// Acquires locks for several callers of a session. Requests that must wait join their queues, in order.
@@ -76,7 +76,7 @@ pub(super) async fn acquire_in_session(mut call: Call) -> Result<Response, Error
         None => request,
     });
     let slow = if is_independent { SlowEntries::Report } else { SlowEntries::Await };
-    call.ok(&call.app.service.acquire_each(&caller, session, requests, slow).await?)
+    call.ok(&call.service().acquire_each(&caller, session, requests, slow).await?)
 }
 
 /// Counts the entries for each lock as one request against the rate of a key.
@@ -115,7 +115,7 @@ pub(super) async fn release_in_session(mut call: Call) -> Result<Response, Error
     let request: SessionReleaseRequest = call.read().await?;
     let session = own_session(&call, id, request.session)?;
     let requests = request.requests.into_iter().map(|entry| body::json(entry.get().as_bytes()));
-    call.ok(&call.app.service.release_each(&caller, session, requests).await?)
+    call.ok(&call.service().release_each(&caller, session, requests).await?)
 }
 
 /// Waits until requests of a session are granted or have ended, or its grants are lost or recalled.
@@ -129,7 +129,7 @@ pub(super) async fn wait_in_session(mut call: Call) -> Result<Response, Error> {
     let id = session_id(&call)?;
     let mut request: SessionWaitRequest = call.read().await?;
     request.session = Some(own_session(&call, id, request.session)?);
-    call.ok(&call.app.service.wait_in_session(&caller, request).await?)
+    call.ok(&call.service().wait_in_session(&caller, request).await?)
 }
 
 /// Ends a session: its own client, or an operator with a reason.
@@ -148,7 +148,7 @@ pub(super) async fn end(mut call: Call) -> Result<Response, Error> {
     if request.reason.is_some() && caller.may(Role::Operator) {
         call.log_action(&caller)?;
     }
-    call.ok(&call.app.service.end_session(&caller, id, request).await?)
+    call.ok(&call.service().end_session(&caller, id, request).await?)
 }
 
 /// A page of sessions by id. A key with prefixes sees its own and those that hold or wait for locks that it covers.
@@ -159,7 +159,7 @@ pub(super) async fn end(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn list(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
     let query: SessionsQuery = call.query()?;
-    call.ok(&call.app.service.sessions(&caller, query).await?)
+    call.ok(&call.service().sessions(&caller, query).await?)
 }
 
 /// One session.
@@ -171,7 +171,7 @@ pub(super) async fn one(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
     let id = session_id(&call)?;
     call.no_query()?;
-    call.ok(&call.app.service.session(&caller, id).await?)
+    call.ok(&call.service().session(&caller, id).await?)
 }
 
 /// A stream that notifies a session's client of lost and recalled grants.

@@ -31,7 +31,7 @@ const TENURE_TOPIC: &str = "tenure-topic";
 pub(super) async fn list(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
     let query: TablesQuery = call.query()?;
-    call.ok(&call.app.service.tables(&caller, query).await?)
+    call.ok(&call.service().tables(&caller, query).await?)
 }
 
 /// One table.
@@ -42,7 +42,7 @@ pub(super) async fn list(call: Call) -> Result<Response, Error> {
 pub(super) async fn one(call: Call) -> Result<Response, Error> {
     let (_, table) = whole_table(&call, Role::Read)?;
     call.no_query()?;
-    call.ok(&call.app.service.table(&table).await?)
+    call.ok(&call.service().table(&table).await?)
 }
 
 /// Creates a table. The first row of a table creates it as well.
@@ -54,7 +54,7 @@ pub(super) async fn make(call: Call) -> Result<Response, Error> {
     let (caller, table) = whole_table(&call, Role::Write)?;
     call.no_query()?;
     reject_condition(&call.parts.headers)?;
-    let is_new = call.app.service.create_table(&caller, table.clone()).await?;
+    let is_new = call.service().create_table(&caller, table.clone()).await?;
     let made = TableMade { table };
     if is_new { Ok(call.created(&made)) } else { call.ok(&made) }
 }
@@ -68,7 +68,7 @@ pub(super) async fn drop_table(call: Call) -> Result<Response, Error> {
     let (caller, table) = whole_table(&call, Role::Write)?;
     call.no_query()?;
     reject_condition(&call.parts.headers)?;
-    call.ok(&call.app.service.drop_table(&caller, table).await?)
+    call.ok(&call.service().drop_table(&caller, table).await?)
 }
 
 /// Takes ids of a table that no other client gets.
@@ -80,7 +80,7 @@ pub(super) async fn ids(mut call: Call) -> Result<Response, Error> {
     let (caller, table) = whole_table(&call, Role::Write)?;
     let mut request: IdsRequest = call.read().await?;
     request.request_id = call.request_id(request.request_id)?;
-    call.ok(&call.app.service.take_ids(&caller, table, request).await?)
+    call.ok(&call.service().take_ids(&caller, table, request).await?)
 }
 
 /// A page of the rows that the key covers.
@@ -92,7 +92,7 @@ pub(super) async fn ids(mut call: Call) -> Result<Response, Error> {
 pub(super) async fn rows(call: Call) -> Result<Response, Error> {
     let (caller, table) = (call.caller(Role::Read)?, table_name(&call)?);
     let query: RowsQuery = call.query()?;
-    call.ok(&call.app.service.rows(&caller, &table, query).await?)
+    call.ok(&call.service().rows(&caller, &table, query).await?)
 }
 
 /// A page of the keys of rows that the API key covers.
@@ -104,7 +104,7 @@ pub(super) async fn rows(call: Call) -> Result<Response, Error> {
 pub(super) async fn keys(call: Call) -> Result<Response, Error> {
     let (caller, table) = (call.caller(Role::Read)?, table_name(&call)?);
     let query: RowsQuery = call.query()?;
-    call.ok(&call.app.service.row_keys(&caller, &table, query).await?)
+    call.ok(&call.service().row_keys(&caller, &table, query).await?)
 }
 
 /// One row: its value is the body, everything else is in the headers.
@@ -122,7 +122,7 @@ pub(super) async fn get(call: Call) -> Result<Response, Error> {
     let (_, name) = row(&call, Role::Read)?;
     call.no_query()?;
     let known = call::header(&call.parts.headers, IF_NONE_MATCH)?;
-    let found = call.app.service.row(&name).await?;
+    let found = call.service().row(&name).await?;
     let is_known = known.is_some_and(|tags| matches_tag(found.revision, tags));
     let body = if is_known { String::new() } else { found.value.as_str().to_owned() };
     let mut response = reply::typed(JSON, Body::from(body));
@@ -167,7 +167,7 @@ pub(super) async fn put(mut call: Call) -> Result<Response, Error> {
     };
     let value = body::value(&call.parts.headers, std::mem::take(call.body.get_mut())).await?;
     let (put, id) = (Put::Value { value, topic, session }, call.request_id(None)?);
-    let written = call.app.service.write_row(&caller, name, condition, put, id).await?;
+    let written = call.service().write_row(&caller, name, condition, put, id).await?;
     written_with_tag(&call, written)
 }
 
@@ -187,7 +187,7 @@ pub(super) async fn delete(call: Call) -> Result<Response, Error> {
         return Err(Error::field(IF_NONE_MATCH, BadReason::Range, detail));
     }
     let id = call.request_id(None)?;
-    let deleted = call.app.service.write_row(&caller, name, condition, Put::Nothing, id).await?;
+    let deleted = call.service().write_row(&caller, name, condition, Put::Nothing, id).await?;
     call.ok(&RowWritten { revision: deleted.revision.0 })
 }
 

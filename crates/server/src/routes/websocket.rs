@@ -27,8 +27,8 @@ pub(crate) struct Upgrade {
 pub(super) async fn open_websocket(mut call: Call) -> Result<Response, Error> {
     call.identify()?;
     call.no_query()?;
-    call.app.service.refuse_while_draining()?;
-    if let Some(reason) = call.app.service.outage() {
+    call.service().refuse_while_draining()?;
+    if let Some(reason) = call.service().outage() {
         return Err(Error::unavailable(reason));
     }
     let headers = &call.parts.headers;

@@ -32,6 +32,14 @@ impl Backend for Database {
         Box::pin(self.submit(command).map_ok(reply::of_database))
     }
 
+    fn keep_alive_periodically(&self, session: SessionHandle) -> BackendFuture<'_, Reply> {
+        Box::pin(self.keep_alive_periodically(session).map_ok(reply::of_database))
+    }
+
+    fn for_key(&self, key: &KeyName) -> Option<Arc<dyn Backend>> {
+        Some(Arc::new(self.for_key(Some(key.clone()))))
+    }
+
     fn submit_all(&self, commands: Vec<Command>) -> BackendFuture<'_, Vec<Reply>> {
         Box::pin(async move {
             let submitted = commands.into_iter().map(|command| self.submit(command));
@@ -299,7 +307,7 @@ impl Backend for Database {
     }
 
     fn open_messages(&self) -> Messages {
-        Messages::over_store(self.store())
+        Messages::over_database(self.clone())
     }
 
     fn format_version(&self) -> FormatVersion {

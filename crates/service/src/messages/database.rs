@@ -5,35 +5,36 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use tenure_core::{Message, MessageData, SubmitError, Topic, Unready};
+use tenure_core::{KeyName, Message, MessageData, SubmitError, Topic, Unready};
+use tenure_database::Database;
 use tenure_store::{Event, Store, StoreError};
 
 use super::topic_shard::TopicShard;
 use super::{MessageTransport, Messages, SHARDS_MAX, Shared};
 
-struct StoreTransport(Arc<dyn Store>);
-
 impl Messages {
-    pub(crate) fn over_store(store: Arc<dyn Store>) -> Self {
-        let shards = if store.capabilities().native_publish { SHARDS_MAX } else { 1 };
-        Messages::new(Box::new(StoreTransport(store)), shards, false)
+    pub(crate) fn over_database(database: Database) -> Self {
+        let shards = if database.store().capabilities().native_publish { SHARDS_MAX } else { 1 };
+        Messages::new(Box::new(database), shards, false)
     }
 }
 
-impl MessageTransport for StoreTransport {
+impl MessageTransport for Database {
     fn publish<'a>(
         &'a self,
         shared: &'a Shared,
+        key: Option<KeyName>,
         message: Message,
     ) -> BoxFuture<'a, Result<Option<usize>, SubmitError>> {
         Box::pin(async move {
             let name = name_of(shared.index_of(&message.topic));
-            self.0.publish(&name, encode(&message)).await.map(|()| None).map_err(publish_error)
+            let published = self.for_key(key).publish(&name, encode(&message)).await;
+            published.map(|()| None).map_err(publish_error)
         })
     }
 
     fn subscribe(&self, shared: &Arc<Shared>, index: usize, shard: &mut TopicShard) {
-        shard.read_by(|run| tokio::spawn(read(shared.clone(), self.0.clone(), index, run)));
+        shard.read_by(|run| tokio::spawn(read(shared.clone(), self.store(), index, run)));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use tenure_core::{Message, SubmitError};
+use tenure_core::{KeyName, Message, SubmitError};
 use tenure_log::{Log, RemoteMessage};
 
 use super::topic_shard::TopicShard;
@@ -37,6 +37,7 @@ impl MessageTransport for Nodes {
     fn publish<'a>(
         &'a self,
         shared: &'a Shared,
+        _: Option<KeyName>,
         message: Message,
     ) -> BoxFuture<'a, Result<Option<usize>, SubmitError>> {
         Box::pin(async move {

@@ -57,10 +57,10 @@ impl Service {
         session: SessionHandle,
     ) -> BoxFuture<'a, Result<KeptAlive, Error>> {
         Box::pin(async move {
-            let keep_alive = self.execute(Command::KeepAlive { session });
-            #[cfg(feature = "database")]
-            let keep_alive = tenure_database::as_periodic(keep_alive);
-            match keep_alive.await?.answer {
+            self.host.submitting(&Command::KeepAlive { session });
+            let reply = self.backend.keep_alive_periodically(session).await;
+            self.host.answered(reply.as_ref().map(|reply| &reply.answer));
+            match reply?.answer {
                 Answer::KeptAlive(kept) => {
                     self.host.count(CountedEvent::Renewed { is_lost: false });
                     Ok(kept.into())

@@ -20,6 +20,8 @@ pub(crate) struct LoadedRecord {
     state: Option<Arc<RecordState>>,
     /// The tickets that may have been added, changed or removed since.
     changed: BTreeSet<TicketId>,
+    /// See [`Machine::set_undelivered`].
+    pub(in crate::machine) undelivered: BTreeSet<TicketId>,
 }
 
 impl RecordState {
@@ -61,7 +63,7 @@ impl Machine {
             self.state.ended_leases.shorten_keys();
         }
         self.trim_record();
-        let LoadedRecord { state, changed } = take(&mut self.loaded);
+        let LoadedRecord { state, changed, .. } = take(&mut self.loaded);
         let mut tickets = state.map(|before| before.tickets.clone()).unwrap_or_default();
         for id in changed {
             let found = tickets.binary_search_by_key(&id, |ticket| ticket.id);

@@ -6,7 +6,7 @@ use tenure_core::{Time, WallTime, limits};
 
 use super::{Draw, Focus};
 
-pub(super) const FIRST_DATE: WallTime = WallTime(1_800_000_000_000);
+pub(crate) const FIRST_DATE: WallTime = WallTime(1_800_000_000_000);
 
 impl Draw<'_> {
     /// The date advances with machine time, and sometimes steps.

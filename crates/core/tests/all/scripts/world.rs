@@ -10,6 +10,7 @@ use super::words::{Read, Words};
 
 pub(super) struct World {
     machine: Machine,
+    pub(super) batches: Vec<Batch>,
     now: Time,
     /// Whether the machine is restored from a snapshot after every batch.
     restart: bool,
@@ -26,6 +27,7 @@ impl World {
     pub(super) fn new(restart: bool) -> Self {
         World {
             machine: Machine::new(),
+            batches: Vec::new(),
             now: Time::ZERO,
             restart,
             random: 0,
@@ -72,6 +74,7 @@ impl World {
         let (labels, commands): (Vec<String>, Vec<Command>) = commands.into_iter().unzip();
         let batch = Batch { now: self.now, wall: WallTime(0), commands };
         let applied = self.machine.apply(&batch);
+        self.batches.push(batch);
         let mut lines = Vec::new();
         for (label, answer) in labels.iter().zip(&applied.answers) {
             self.note(label, answer);

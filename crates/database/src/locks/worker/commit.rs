@@ -11,14 +11,15 @@ use crate::conditional_write::{ABSENCE_TRUSTED_FOR, ConditionalWrite, WriteOutco
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
-use crate::locks::content::RecordContent;
-use crate::locks::decide::BatchResult;
-use crate::locks::entry::{LockEntry, PendingCommand};
-use crate::locks::layout::TicketLayout;
-use crate::locks::record::{LockRecord, lock_key};
-use crate::locks::snapshot::RecordSnapshot;
+use crate::locks::cache::entry::{LockEntry, PendingCommand};
+use crate::locks::cache::snapshot::RecordSnapshot;
+use crate::locks::stored::content::RecordContent;
+use crate::locks::stored::layout::TicketLayout;
+use crate::locks::stored::record::{LockRecord, lock_key};
+use crate::locks::worker::decide::BatchResult;
 use crate::locks::worker::{BatchOutcome, CommandBatch};
 use crate::record::{Author, Authorship};
+use crate::scheduler::Flows;
 
 /// Most holders and waiters of one lock.
 const TICKETS_MAX: usize = 20_000;
@@ -26,6 +27,7 @@ const TICKETS_MAX: usize = 20_000;
 impl Locks {
     pub(super) async fn commit(
         self: &Arc<Self>,
+        flows: &Flows,
         entry: &Arc<LockEntry>,
         batch: &mut CommandBatch,
         snapshot: &RecordSnapshot,
@@ -33,7 +35,7 @@ impl Locks {
         at: Moment,
     ) -> BatchOutcome {
         if self.context.reads_may_be_stale && snapshot.record.is_none() {
-            return Box::pin(self.create_empty(entry, snapshot)).await;
+            return Box::pin(self.create_empty(flows, entry, snapshot)).await;
         }
         // Others may have created and deleted the record since this read. A record lives for an hour at least.
         if snapshot.record.is_none()
@@ -43,7 +45,7 @@ impl Locks {
             return BatchOutcome::Read;
         }
         let (author, mut content) = (self.context.author(), decision.content.clone());
-        let layout = self.write_pages(&entry.name, snapshot, &mut content).await;
+        let layout = self.write_pages(flows, &entry.name, snapshot, &mut content).await;
         let record = self.new_record(snapshot, &mut content, layout, author);
         let record = LockRecord { now: decision.now, changes: decision.changes.clone(), ..record };
         let value = record.encode();
@@ -56,7 +58,7 @@ impl Locks {
         }
         let after = own_snapshot(snapshot, record, content.clone(), at);
         entry.state.lock().unanswered = Some(Box::new((value.clone(), after)));
-        let outcome = self.write_record(entry, batch, snapshot, value, author).await;
+        let outcome = self.write_record(flows, entry, batch, snapshot, value, author).await;
         let unused_pages = match outcome {
             WriteOutcome::Written(_) | WriteOutcome::Overwritten => {
                 snapshot.content.pages_not_in(&content)
@@ -75,6 +77,7 @@ impl Locks {
 
     async fn write_record(
         &self,
+        flows: &Flows,
         entry: &LockEntry,
         batch: &mut CommandBatch,
         before: &RecordSnapshot,
@@ -89,7 +92,7 @@ impl Locks {
         };
         let outcome = self
             .context
-            .write(write, |bytes| authorship_in_record(bytes, author), on_timeout)
+            .write(flows, write, |bytes| authorship_in_record(bytes, author), on_timeout)
             .await;
         self.note_confirmed(entry, outcome, before);
         let mut state = entry.state.lock();
@@ -189,6 +192,7 @@ impl Locks {
     /// If reads may be stale, so may be the floor. Creates an empty record first; its own revision is the floor then.
     async fn create_empty(
         self: &Arc<Self>,
+        flows: &Flows,
         entry: &Arc<LockEntry>,
         snapshot: &RecordSnapshot,
     ) -> BatchOutcome {
@@ -204,7 +208,7 @@ impl Locks {
         let on_timeout = |_| self.fail_overdue(entry);
         match self
             .context
-            .write(write, |bytes| authorship_in_record(bytes, author), on_timeout)
+            .write(flows, write, |bytes| authorship_in_record(bytes, author), on_timeout)
             .await
         {
             WriteOutcome::Written(revision) => {

@@ -4,15 +4,17 @@ use tenure_core::{Command, Deadline, RecordState, SubmitError, TicketId, Usage};
 
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
-use crate::locks::decide::BatchInput;
-use crate::locks::entry::LockEntry;
+use crate::locks::cache::entry::LockEntry;
 use crate::locks::worker::CommandBatch;
+use crate::locks::worker::decide::BatchInput;
 use crate::locks::worker::session_checks::likely_sessions;
+use crate::scheduler::Flows;
 use crate::sessions::SessionStatus;
 
 impl Locks {
     pub(super) async fn batch_input(
         &self,
+        flows: &Flows,
         entry: &LockEntry,
         batch: &CommandBatch,
         state: &RecordState,
@@ -27,7 +29,7 @@ impl Locks {
         let mut sessions = Vec::from_iter(batch.sessions.values().cloned());
         let mut ended_sessions = Vec::new();
         for id in named.into_iter().filter(|id| !batch.sessions.contains_key(id)) {
-            match self.sessions.status(id).await? {
+            match self.sessions.status(flows, id).await? {
                 SessionStatus::Alive(validity) => sessions.push(validity),
                 SessionStatus::Ended(validity, end) => ended_sessions.push((validity, end)),
             }

@@ -9,10 +9,10 @@ use tenure_runtime::Moment;
 use crate::context::GRACE_EXTENSION_INTERVAL;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
-use crate::locks::decide::{BatchResult, acquire_of, age_answer, is_sessionless};
-use crate::locks::entry::{Disconnect, LockEntry};
-use crate::locks::outcome::{Outcome, Reply, WaitTarget};
+use crate::locks::cache::entry::{Disconnect, LockEntry};
 use crate::locks::worker::CommandBatch;
+use crate::locks::worker::decide::{BatchResult, acquire_of, age_answer, is_sessionless};
+use crate::locks::worker::outcome::{Outcome, Reply, WaitTarget};
 use crate::options::Scope;
 
 /// How often a record with waiters is read, even if no change was observed: events may be lost.

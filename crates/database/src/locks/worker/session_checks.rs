@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use tenure_core::{Answer, Change, Command, RecordState, RecordTicket, SessionId, Settled, Target};
 
-use crate::locks::decide::{BatchInput, BatchResult};
+use crate::locks::worker::decide::{BatchInput, BatchResult};
 
 /// The sessions that the results will probably be about: those of the leases, and of the `first` holders and waiters.
 pub(super) fn likely_sessions(

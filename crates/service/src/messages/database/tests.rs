@@ -3,14 +3,19 @@
 use std::time::Duration;
 
 use tenure_core::ListenerEvent;
+use tenure_database::{Options, Scope};
+use tenure_runtime::TokioRuntime;
 use tenure_store::Memory;
 use tokio::time::timeout;
 
 use super::*;
 use crate::Listener;
 
-fn over(store: &Arc<dyn Store>) -> Messages {
-    Messages::over_store(store.clone())
+async fn over(store: &Arc<dyn Store>) -> Messages {
+    let (store, runtime) = (store.clone(), Arc::new(TokioRuntime::current()));
+    let options =
+        Options { store, scope: Scope::Own, runtime, observer: None, format_version: None };
+    Messages::over_database(Database::open(options).await.expect("the store is empty or ours"))
 }
 
 fn store() -> Arc<dyn Store> {
@@ -38,7 +43,7 @@ async fn listen(messages: &Messages, name: &str) -> Listener {
 #[tokio::test(start_paused = true)]
 async fn a_message_reaches_listeners_of_its_topic_in_every_process() {
     let store = store();
-    let (one, other) = (over(&store), over(&store));
+    let (one, other) = (over(&store).await, over(&store).await);
     let (mut here, mut there) = (listen(&one, "a").await, listen(&other, "a").await);
     let mut elsewhere = listen(&other, "b").await;
     assert_eq!(one.publish(message("a", "{\"n\":\n1}")).await, Ok(None));
@@ -51,7 +56,7 @@ async fn a_message_reaches_listeners_of_its_topic_in_every_process() {
 
 #[tokio::test(start_paused = true)]
 async fn topics_are_added_and_removed_while_others_get_messages() {
-    let messages = over(&store());
+    let messages = over(&store()).await;
     let mut listener = listen(&messages, "a").await;
     listener.add(topic("b"));
     assert_eq!(next(&mut listener).await, ListenerEvent::Listening(topic("b")));
@@ -65,7 +70,7 @@ async fn topics_are_added_and_removed_while_others_get_messages() {
 
 #[tokio::test(start_paused = true)]
 async fn the_last_listener_ends_the_subscription_and_the_next_one_begins_another() {
-    let messages = over(&store());
+    let messages = over(&store()).await;
     let topic_shard = messages.0.shard_of(&topic("a"));
     let (first, second) = (listen(&messages, "a").await, listen(&messages, "a").await);
     let run = topic_shard.lock().run();
@@ -81,7 +86,7 @@ async fn the_last_listener_ends_the_subscription_and_the_next_one_begins_another
 #[tokio::test(start_paused = true)]
 async fn foreign_messages_in_our_channels_are_ignored() {
     let store = store();
-    let messages = over(&store);
+    let messages = over(&store).await;
     let mut listener = listen(&messages, "a").await;
     let name = name_of(messages.0.index_of(&topic("a")));
     for strange in [&b"a"[..], b"\n1", b"a\x1b\n1", b"\xff\n1"] {

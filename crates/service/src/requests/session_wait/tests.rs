@@ -59,6 +59,8 @@ async fn idle_wait_is_woken_only_by_the_end_of_its_hold() {
             other.acquire(&operator(), acquire(&number.to_string())).await.unwrap();
         }
     });
+    // The start of the backend may still wake this task.
+    tokio::task::yield_now().await;
     let (identity, mut polls) = (operator(), 0);
     let mut wait = service.wait_in_session(&identity, request);
     let counted = poll_fn(|context| {

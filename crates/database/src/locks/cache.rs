@@ -1,0 +1,12 @@
+//! What a coordinator knows of locks, and how it learns of changes.
+
+pub(crate) mod counts;
+pub(crate) mod entry;
+mod eviction;
+mod idle;
+pub(crate) mod index;
+mod observed_deadlines;
+mod reader;
+mod resync;
+pub(crate) mod snapshot;
+mod watch;

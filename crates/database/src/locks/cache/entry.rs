@@ -1,0 +1,371 @@
+//! What a coordinator keeps of one lock: the last state of its record, waiting commands and connected clients.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tenure_core::{
+    Acquire, Command, LockName, Machine, Settled, SubmitError, Superseded, TicketId, WorkClass,
+};
+use tenure_runtime::Moment;
+use tokio::sync::oneshot;
+
+use crate::checkpoint::Countdown;
+use crate::locks::cache::observed_deadlines::ObservedDeadlines;
+use crate::locks::cache::snapshot::{RecordSnapshot, RecordSummary};
+use crate::locks::several::step::MultiLockStep;
+use crate::locks::worker::decide::{Listener, is_sessionless};
+use crate::locks::worker::outcome::Reply;
+use crate::locks::worker::pending::PendingQueue;
+use crate::scheduler::{Activity, Flow, Flows};
+use crate::status::Health;
+
+/// How much earlier than here another coordinator may end a wait, in addition to 2 % of it: the clocks of both may be
+/// wrong by 1 %.
+const TIMEOUT_TOLERANCE: Duration = Duration::from_millis(500);
+
+/// A command whose caller waits for the answer.
+#[derive(Debug)]
+pub(crate) struct PendingCommand {
+    pub(crate) command: Command,
+    /// Set if the command is a step of a multi-lock request.
+    pub(crate) step: Option<MultiLockStep>,
+    pub(crate) received_at: Moment,
+    /// `None`: the caller has received an error and waits no longer.
+    pub(crate) reply: Option<oneshot::Sender<Result<Reply, SubmitError>>>,
+}
+
+impl PendingCommand {
+    /// Returns an error to the caller. The command may still be executed.
+    pub(crate) fn fail(&mut self, error: SubmitError) {
+        // The caller may have disconnected.
+        if let Some(reply) = self.reply.take() {
+            drop(reply.send(Err(error)));
+        }
+    }
+}
+
+/// A client that stopped waiting for a ticket.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Disconnect {
+    pub(crate) ticket: TicketId,
+    /// Which of the connections that have waited for the ticket.
+    pub(crate) generation: u64,
+    /// Whether the client may return.
+    pub(crate) may_return: bool,
+    /// Whether the client was asked to return. If not, its connection broke.
+    pub(crate) asked_to_retry: bool,
+}
+
+/// A connected client that waits for a ticket.
+#[derive(Debug)]
+pub(crate) struct Waiter {
+    pub(crate) generation: u64,
+    pub(crate) request: Option<Arc<Acquire>>,
+    /// The end of its wait.
+    pub(crate) until: Moment,
+    /// How long the client had waited, and when that was reported. The rest of the wait counts from there.
+    pub(crate) reported_wait: (Duration, Moment),
+    pub(crate) sender: oneshot::Sender<Result<Settled, Superseded>>,
+}
+
+impl Waiter {
+    fn timeout_tolerance(&self) -> Duration {
+        let (_, began) = self.reported_wait;
+        TIMEOUT_TOLERANCE + self.until.since(began) / 50
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct LockEntry {
+    pub(crate) name: LockName,
+    pub(crate) state: Mutex<EntryState>,
+    /// The machine of the last decision, if the lock is busy or has many tickets. The next use loads only the differences.
+    pub(crate) machine: Mutex<Option<Box<Machine>>>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct EntryState {
+    pub(crate) snapshot: Option<RecordSnapshot>,
+    /// The snapshot before the record was invalidated, for readers.
+    previous: Option<RecordSnapshot>,
+    /// Where reads may be stale: what the last write of this coordinator replaced. A later read can make `snapshot` older.
+    pub(crate) confirmed: Option<RecordSnapshot>,
+    pub(crate) summary: RecordSummary,
+    /// The value of the write that is under way, and the state after it. The watch can report it before its response arrives.
+    pub(crate) unanswered: Option<Box<(Bytes, RecordSnapshot)>>,
+    pub(crate) deadlines: ObservedDeadlines,
+    pub(crate) pending: PendingQueue<PendingCommand>,
+    /// The flows for which the worker runs.
+    flows: Option<Arc<Flows>>,
+    /// The number of the last resync in or after which the record was seen.
+    pub(crate) resync: u32,
+    pub(crate) disconnects: Vec<Disconnect>,
+    pub(crate) waiters: BTreeMap<TicketId, Waiter>,
+    pub(crate) last_generation: u64,
+    /// Grants that were delivered, and to which connection. A late disconnect of an older one does not release them.
+    pub(crate) delivered: BTreeMap<TicketId, u64>,
+    /// The number of changes in a row that were observed soon after the one before.
+    pub(crate) quick_changes: u8,
+    /// Whether the record must be written even if only its time has changed.
+    pub(crate) needs_checkpoint: bool,
+    /// Whether a session of the record has ended since the last batch.
+    pub(crate) has_ended_session: bool,
+    pub(crate) worker_running: bool,
+    /// Whether there is something for the worker to do.
+    pub(crate) dirty: bool,
+    /// When the queue positions of waiters must be extended.
+    pub(crate) extend_grace_at: Option<Moment>,
+    /// When the record must be read again, whatever was observed.
+    pub(crate) reread_at: Option<Moment>,
+    /// Set after the database did not accept a write: nothing is tried before.
+    pub(crate) retry_at: Option<Moment>,
+    /// Whether a task watches this record alone, for the waiters of a program without a server.
+    pub(crate) watched: bool,
+}
+
+/// What the worker takes at once.
+#[derive(Debug, Default)]
+pub(crate) struct WorkItems {
+    pub(crate) commands: Vec<PendingCommand>,
+    pub(crate) has_ended_session: bool,
+    pub(crate) disconnects: Vec<Disconnect>,
+}
+
+impl LockEntry {
+    pub(crate) fn new(name: LockName) -> Self {
+        LockEntry { name, state: Mutex::default(), machine: Mutex::default() }
+    }
+
+    /// Records that there is work. Returns whether a worker must be started for it.
+    pub(crate) fn begin_work(&self, now: Moment) -> bool {
+        let mut state = self.state.lock();
+        if let Some(flows) = &state.flows
+            && let Some(flow) = state.own_flow(now)
+        {
+            flows.add(&flow);
+        }
+        state.dirty = true;
+        !std::mem::replace(&mut state.worker_running, true)
+    }
+
+    /// Takes the next work. `None`: there is none, and the worker must end.
+    pub(crate) fn take_work(
+        &self,
+        now: Moment,
+        health: &Health,
+    ) -> Option<(Arc<Flows>, WorkItems)> {
+        let mut state = self.state.lock();
+        if !std::mem::take(&mut state.dirty) {
+            (state.worker_running, state.flows) = (false, None);
+            return None;
+        }
+        // Read under the lock, so that a stop is not missed.
+        let is_deferred = !health.is_stopping() && state.may_defer(now);
+        let flows = Arc::new(Flows::new(state.pending.flows()));
+        // Without any other reason, the worker was woken by the end of a session.
+        if let Some(flow) = state.own_flow(now).or(state.pending.is_empty().then_some(Flow::EXPIRY))
+        {
+            flows.add(&flow);
+        }
+        state.flows = Some(flows.clone());
+        let commands = if is_deferred { Vec::new() } else { state.pending.take_batch() };
+        state.dirty = !is_deferred && !state.pending.is_empty();
+        let has_ended_session = std::mem::take(&mut state.has_ended_session);
+        Some((
+            flows,
+            WorkItems {
+                commands,
+                has_ended_session,
+                disconnects: std::mem::take(&mut state.disconnects),
+            },
+        ))
+    }
+
+    /// The connected clients that wait.
+    pub(crate) fn listeners(&self, now: Moment) -> Vec<Listener> {
+        let state = self.state.lock();
+        let listener = |(ticket, waiter): (&TicketId, &Waiter)| Listener {
+            ticket: *ticket,
+            asked: waiter.request.clone(),
+            is_over: waiter.until.since(now) <= waiter.timeout_tolerance(),
+        };
+        state.waiters.iter().map(listener).collect()
+    }
+
+    /// Registers a client that waits for a ticket, in place of an earlier connection.
+    pub(crate) fn attach_waiter(
+        &self,
+        ticket: TicketId,
+        request: Option<Acquire>,
+        until: Moment,
+        reported_wait: (Duration, Moment),
+    ) -> (u64, oneshot::Receiver<Result<Settled, Superseded>>) {
+        let mut state = self.state.lock();
+        state.last_generation += 1;
+        let generation = state.last_generation;
+        let (sender, receiver) = oneshot::channel();
+        let waiter =
+            Waiter { generation, request: request.map(Arc::new), until, reported_wait, sender };
+        if let Some(older) = state.waiters.insert(ticket, waiter) {
+            // The earlier connection may have ended.
+            let _ = older.sender.send(Err(Superseded));
+        }
+        (generation, receiver)
+    }
+
+    /// Records that a grant was delivered. Returns the number of the connection; earlier ones can no longer release
+    /// the grant.
+    pub(crate) fn mark_delivered(&self, ticket: TicketId) -> u64 {
+        let mut state = self.state.lock();
+        state.last_generation += 1;
+        let generation = state.last_generation;
+        state.delivered.insert(ticket, generation);
+        generation
+    }
+
+    /// The commands for clients that stopped waiting. Ignores connections that were replaced.
+    pub(crate) fn detach_commands(&self, disconnects: &[Disconnect]) -> Vec<Command> {
+        let mut state = self.state.lock();
+        let mut commands = Vec::new();
+        for disconnect in disconnects {
+            let Disconnect { ticket, generation, may_return, asked_to_retry } = *disconnect;
+            let latest = match state.waiters.get(&ticket) {
+                Some(waiter) => Some(waiter.generation),
+                None => state.delivered.get(&ticket).copied(),
+            };
+            if latest.is_some_and(|latest| latest != generation) {
+                continue;
+            }
+            let waited = state.waiters.remove(&ticket);
+            // In a session, the queue position stays. The client returns at once, and each detach would cost two
+            // writes.
+            if asked_to_retry
+                && waited.is_some_and(|waited| !is_sessionless(waited.request.as_deref()))
+            {
+                continue;
+            }
+            commands.push(Command::Detach(tenure_core::Detach { ticket, returning: may_return }));
+        }
+        commands
+    }
+
+    /// Delivers the results of waiters. They were decided at `at`, `passed` ago.
+    pub(crate) fn settle(
+        &self,
+        settled: BTreeMap<TicketId, Settled>,
+        at: Moment,
+        passed: Duration,
+    ) {
+        let mut state = self.state.lock();
+        for (ticket, outcome) in settled {
+            let Some(waiter) = state.waiters.remove(&ticket) else { continue };
+            let outcome = match outcome {
+                Settled::Granted(mut granted) => {
+                    let (waited, then) = waiter.reported_wait;
+                    granted.waited = waited + at.since(then);
+                    granted.now = granted.now + passed;
+                    state.delivered.insert(ticket, waiter.generation);
+                    Settled::Granted(granted)
+                }
+                refused => refused,
+            };
+            // If the client has disconnected, dropping the result triggers a disconnect.
+            let _ = waiter.sender.send(Ok(outcome));
+        }
+    }
+
+    /// Waits that are over by this process's clock.
+    pub(crate) fn timed_out(&self, now: Moment) -> Vec<TicketId> {
+        let state = self.state.lock();
+        let over = state.waiters.iter().filter(|(_, waiter)| waiter.until <= now);
+        over.map(|(ticket, _)| *ticket).collect()
+    }
+}
+
+impl EntryState {
+    /// Queues a command. False: its flow is full.
+    pub(crate) fn accept(&mut self, flow: Flow, command: PendingCommand) -> bool {
+        if let Some(flows) = &self.flows {
+            flows.add(&flow);
+        }
+        self.pending.push(flow, command)
+    }
+
+    /// The flow of what the worker has to do besides commands.
+    fn own_flow(&self, now: Moment) -> Option<Flow> {
+        let Some(waiter) = self.waiters.values().next() else {
+            let ends_something =
+                !self.disconnects.is_empty() || self.deadlines.due(now).next().is_some();
+            return ends_something.then_some(Flow::EXPIRY);
+        };
+        let keeps_positions = self.extend_grace_at.is_some_and(|at| at <= now);
+        let class = if keeps_positions { WorkClass::Essential } else { WorkClass::New };
+        let key = waiter.request.as_ref().map(|request| request.caller.key.clone());
+        Some(Flow { class, activity: Activity::Waiters, key })
+    }
+
+    /// The record must be read before the next decision.
+    pub(crate) fn invalidate(&mut self) {
+        self.previous = self.snapshot.take().or(self.previous.take());
+    }
+
+    /// The last known state of the record, even if it is outdated.
+    pub(crate) fn last_snapshot(&self) -> Option<&RecordSnapshot> {
+        self.snapshot.as_ref().or(self.previous.as_ref())
+    }
+
+    /// Stores a newer state of the record. Returns the summary that it replaces; `None` if it is not newer.
+    pub(crate) fn observe(&mut self, mut snapshot: RecordSnapshot) -> Option<RecordSummary> {
+        if let Some(known) = &mut self.snapshot {
+            // A newer state includes all earlier ones, so it also counts as read at the later time.
+            if known.order() >= snapshot.order() {
+                known.read_at = known.read_at.max(snapshot.read_at);
+                return None;
+            }
+            snapshot.read_at = snapshot.read_at.max(known.read_at);
+        }
+        self.needs_checkpoint = false;
+        self.count_change(snapshot.seen_at);
+        let summary = RecordSummary::of(&snapshot);
+        if summary.state.shortenings() != self.summary.state.shortenings() {
+            self.deadlines.forget_grants();
+        }
+        self.deadlines.observe(
+            &summary.state.deadlines(snapshot.now),
+            snapshot.now,
+            snapshot.seen_at,
+        );
+        self.delivered.retain(|ticket, _| summary.state.has_id(*ticket));
+        (self.snapshot, self.previous) = (Some(snapshot), None);
+        Some(std::mem::replace(&mut self.summary, summary))
+    }
+
+    /// The time until the last grant or delay ends. `None`: there is none with a deadline in this record.
+    pub(crate) fn countdown(&self) -> Option<Countdown> {
+        let snapshot = self.last_snapshot()?;
+        let remaining = self.deadlines.last_end()?.since(snapshot.now);
+        Some(Countdown { since: snapshot.seen_at, remaining })
+    }
+
+    /// When the worker has something to do next. `observes_all`: also the deadlines of others.
+    pub(crate) fn next_wakeup(&self, observes_all: bool) -> Option<Moment> {
+        let waits = self.waiters.values().map(|waiter| waiter.until).min();
+        let observed = observes_all || !self.waiters.is_empty();
+        let deadlines = self.deadlines.except_waits_of(self.waiters.keys()).map(|(_, at)| at);
+        let deadlines = deadlines.min().filter(|_| observed);
+        let own = [self.extend_grace_at, self.reread_at, self.deferred_until()];
+        let next = own.into_iter().chain([waits, deadlines]).flatten().min()?;
+        Some(next.max(self.retry_at.unwrap_or_default()))
+    }
+
+    /// Whether the entry can be forgotten without losing more than cached data.
+    pub(crate) fn is_idle(&self) -> bool {
+        !self.worker_running
+            && self.pending.is_empty()
+            && self.disconnects.is_empty()
+            && self.waiters.is_empty()
+    }
+}

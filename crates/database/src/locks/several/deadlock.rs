@@ -1,0 +1,121 @@
+//! Gives the records that are observed here to the [search for deadlocks](cycle_in_records).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use tenure_core::{
+    Acquire, Answer, Cycle, KnownRecords, LeaseKey, LockName, RecordState, Refusal, SubmitError,
+    TicketGroup, cycle_in_records,
+};
+use tenure_runtime::Moment;
+use tenure_store::Expected;
+
+use crate::injected_bug::InjectedBug;
+use crate::locks::Locks;
+use crate::locks::cache::entry::LockEntry;
+use crate::locks::worker::decide::BatchResult;
+use crate::scheduler::Flows;
+
+/// For each lock whose record is being written: the condition of the write, and the state if it succeeds.
+pub(crate) type PlannedStates = BTreeMap<LockName, (Expected, Arc<RecordState>)>;
+
+/// The observed records, as they will be after the writes that are under way.
+pub(crate) struct PlannedRecords<'a> {
+    pub(crate) locks: &'a Locks,
+    pub(crate) planned: &'a PlannedStates,
+}
+
+impl PlannedRecords<'_> {
+    /// The deadlocks of waits that are new in a record, by the indexes of their answers.
+    pub(crate) fn cycles(
+        &self,
+        name: &LockName,
+        before: &RecordState,
+        answers: &[Answer],
+    ) -> BTreeMap<usize, Cycle> {
+        let cycle = |answer: &Answer| match answer {
+            Answer::Queued(it) if !before.has_id(it.ticket) => {
+                cycle_in_records(self, name, it.ticket)
+            }
+            _ => None,
+        };
+        answers.iter().enumerate().filter_map(|(index, it)| Some((index, cycle(it)?))).collect()
+    }
+}
+
+impl KnownRecords for PlannedRecords<'_> {
+    fn state(&self, name: &LockName) -> Arc<RecordState> {
+        self.planned.get(name).map_or_else(|| self.locks.observed_state(name), |it| it.1.clone())
+    }
+
+    fn locks_of(&self, group: TicketGroup) -> Vec<LockName> {
+        let mut names = self.locks.index.lock().locks_of(group);
+        names.retain(|name| !self.planned.contains_key(name));
+        names.extend(self.planned.keys().cloned());
+        names
+    }
+
+    fn parent(&self, lease: LeaseKey) -> Option<LeaseKey> {
+        self.locks.nesting.lock().ancestors(lease).next()
+    }
+
+    fn children(&self, lease: LeaseKey) -> Vec<LeaseKey> {
+        self.locks.nesting.lock().children(lease)
+    }
+}
+
+impl Locks {
+    /// Reads the locks of each cycle again unless they were read since the request arrived, because no request may be
+    /// rejected by an outdated record. Returns whether the decision must be made again.
+    pub(crate) async fn reread_cycles(
+        &self,
+        flows: &Flows,
+        decision: &BatchResult,
+        newest: Option<Moment>,
+    ) -> Result<bool, SubmitError> {
+        let mut reread = false;
+        for name in locks_of_cycles(decision) {
+            let Some(entry) = self.known_entry(&name) else { continue };
+            let read_at = entry.state.lock().snapshot.as_ref().map(|snapshot| snapshot.read_at);
+            if read_at < newest && !self.context.has(InjectedBug::TrustsOldCycles) {
+                self.snapshot(flows, &entry, newest).await?;
+                reread = true;
+            }
+            reread |= self.forget_outdated_plan(&entry);
+        }
+        Ok(reread)
+    }
+
+    /// Once a later record is known, a write without a response is either part of it or will fail. Returns whether there was one.
+    fn forget_outdated_plan(&self, entry: &LockEntry) -> bool {
+        let mut planned = self.planned.lock();
+        let state = entry.state.lock();
+        let plan_and_record = planned.get(&entry.name).zip(state.snapshot.as_ref());
+        plan_and_record.is_some_and(|((expected, _), known)| *expected != known.expected)
+            && planned.remove(&entry.name).is_some()
+    }
+
+    /// Adds whether a candidate holds another lock. The rules cannot know that, because they see one record.
+    pub(crate) fn note_other_locks(&self, acquire: &mut Acquire) {
+        if acquire.attributes.is_standby()
+            && let Some(owner) = acquire.owner_hash()
+        {
+            let is_other = |name: &LockName| acquire.wants.iter().all(|want| want.name != *name);
+            let names = self.index.lock().locks_of(TicketGroup::Owner(owner));
+            acquire.attributes.has_other_lock =
+                names.iter().any(|it| is_other(it) && self.observed_state(it).is_held_by(owner));
+        }
+    }
+}
+
+fn locks_of_cycles(decision: &BatchResult) -> BTreeSet<LockName> {
+    let mut names = BTreeSet::new();
+    for answer in &decision.answers {
+        if let Answer::Refused(refusal) = answer
+            && let Refusal::Deadlock(cycle) = &**refusal
+        {
+            names.extend(cycle.members.iter().map(|member| member.name.clone()));
+        }
+    }
+    names
+}

@@ -1,0 +1,186 @@
+//! Reads, writes and deletes the pages of locks.
+
+use std::sync::Arc;
+
+use futures::future::{join_all, try_join_all};
+use tenure_core::{FormatVersion, LockName, long_timer};
+use tenure_store::{Expected, Found, Key, KeyWrite, StoreError, Written};
+
+use crate::conditional_write::ConditionalWrite;
+use crate::context::{Context, unreadable_record};
+use crate::injected_bug::InjectedBug;
+use crate::locks::Locks;
+use crate::locks::cache::snapshot::RecordSnapshot;
+use crate::locks::stored::content::{RecordContent, has_page, pages_of};
+use crate::locks::stored::layout::TicketLayout;
+use crate::locks::stored::page::{PageId, PageRecord, TicketPage};
+use crate::locks::stored::record::{LockRecord, lock_key};
+use crate::options::Scope;
+use crate::scheduler::{Flow, Flows};
+
+impl Locks {
+    /// Adds the pages of a record to `known`. Returns those that are absent.
+    pub(crate) async fn read_pages(
+        &self,
+        flows: &Flows,
+        mut ids: Vec<PageId>,
+        known: &mut Vec<Arc<TicketPage>>,
+    ) -> Result<Vec<PageId>, StoreError> {
+        ids.retain(|id| !has_page(known, *id));
+        let keys = Vec::from_iter(ids.iter().map(|id| id.key()));
+        let read = try_join_all(keys.iter().map(|key| self.context.read_page(flows, key))).await?;
+        known.extend(read.into_iter().flatten());
+        ids.retain(|id| !has_page(known, *id));
+        Ok(ids)
+    }
+
+    /// Moves tickets to new pages if the record after `before` would have too many. If a page cannot be written, its tickets
+    /// stay where they are, so a database that accepts no new keys still accepts a release.
+    pub(crate) async fn write_pages(
+        &self,
+        flows: &Flows,
+        name: &LockName,
+        before: &RecordSnapshot,
+        content: &mut RecordContent,
+    ) -> TicketLayout {
+        let layout = content.layout();
+        // Absence can return, so it would not show when a page has become useless.
+        if before.format < FormatVersion::PAGES || before.expected == Expected::Absent {
+            return layout;
+        }
+        let pages = layout.new_pages(self.context.inline_tickets_max);
+        if pages.is_empty() {
+            return layout;
+        }
+        let ids = PageId::new_ids(name, &content.pages, pages.len(), self.context.runtime.random());
+        let pages = ids.zip(pages).map(|(id, tickets)| PageRecord {
+            id,
+            lock: name.clone(),
+            base: before.order(),
+            tickets,
+        });
+        let writes = Vec::from_iter(pages.map(|page| self.context.write_page(flows, page)));
+        let written = join_all(writes).await;
+        content.pages.splice(..0, written.into_iter().flatten());
+        content.layout()
+    }
+
+    /// Deletes pages that no record can refer to any more.
+    pub(crate) async fn delete_pages(&self, pages: Vec<Arc<TicketPage>>) {
+        if pages.is_empty() {
+            return;
+        }
+        let context = self.context.clone();
+        let deletions = async move {
+            join_all(pages.iter().map(|page| context.delete_page(page))).await;
+        };
+        match self.context.scope {
+            Scope::All => self.context.spawn_until_stopped(deletions),
+            // The program may exit after its reply.
+            Scope::Own => deletions.await,
+        }
+    }
+
+    /// Writes a state that lacks the tickets of absent pages. The write succeeds only if the database has really lost them.
+    pub(crate) async fn drop_lost_pages(
+        &self,
+        flows: &Flows,
+        name: &LockName,
+        partial: RecordSnapshot,
+        absent: &[PageId],
+    ) -> Result<(), StoreError> {
+        for id in absent.iter().filter(|_| self.context.reads_may_be_stale) {
+            if self.context.write_once(flows, &id.key(), None, Expected::Absent).await?
+                == Written::Conflict
+            {
+                return Ok(());
+            }
+        }
+        let RecordSnapshot { record: Some(record), mut content, expected, floor, .. } =
+            self.above_lost_writes(name, partial)
+        else {
+            return Ok(());
+        };
+        let (metadata, body) = content.encode(record.format, content.layout());
+        // The authors stay: they may still have to recognise their writes.
+        let record = LockRecord { changes: Vec::new(), metadata, body, ..(*record).clone() };
+        let (key, value) = (&lock_key(name), Some(record.encode()));
+        let write = ConditionalWrite { key, value, expected, floor: Some(floor) };
+        if let Written::At(_) = self.context.send(flows, &write).await? {
+            tracing::error!(event = "pages_lost", lock = %name, pages = absent.len());
+        }
+        Ok(())
+    }
+
+    /// Deletes a page that a writer has left behind.
+    pub(crate) async fn check_page(self: &Arc<Self>, key: &Key) -> Result<(), StoreError> {
+        let flows = &Flow::MAINTENANCE.into();
+        let Some(page) = self.context.read_page(flows, key).await? else {
+            return Ok(());
+        };
+        self.context.schedule_page_check(key);
+        let mut is_used = self.is_page_used(flows, &page.record).await?;
+        if is_used.is_none() {
+            // After this write, a delayed one conflicts.
+            self.write_checkpoint(&page.record.lock).await;
+            is_used = self.is_page_used(flows, &page.record).await?;
+        }
+        if is_used == Some(false) {
+            self.context.delete_page(&page).await;
+        }
+        Ok(())
+    }
+
+    /// `None`: the write that refers to the page may still arrive. Reads the record, because a failover may have replaced the
+    /// known one.
+    async fn is_page_used(
+        &self,
+        flows: &Flows,
+        page: &PageRecord,
+    ) -> Result<Option<bool>, StoreError> {
+        let Found::Row(row) = self.context.get(flows, &lock_key(&page.lock)).await? else {
+            return Ok(None);
+        };
+        let is_final =
+            row.revision.order() > page.base || self.context.has(InjectedBug::DeletesPagesEarly);
+        let used = LockRecord::decode(&row.value).and_then(|record| pages_of(&record));
+        Ok(is_final.then_some(used.map_err(unreadable_record)?.contains(&page.id)))
+    }
+}
+
+impl Context {
+    pub(crate) fn schedule_page_check(&self, key: &Key) {
+        if self.scope == Scope::All {
+            let at = self.now() + self.jitter(long_timer(self.page_check_interval));
+            self.maintenance.pages.update(key.clone(), |timer| timer.or(Some((at, ()))));
+        }
+    }
+
+    async fn read_page(
+        &self,
+        flows: &Flows,
+        key: &Key,
+    ) -> Result<Option<Arc<TicketPage>>, StoreError> {
+        let Found::Row(row) = self.get(flows, key).await? else { return Ok(None) };
+        let record =
+            PageRecord::decode(&row.value).map_err(|error| unreadable_record(error.at(key)))?;
+        Ok(Some(Arc::new(TicketPage { record, revision: row.revision })))
+    }
+
+    async fn write_page(&self, flows: &Flows, record: PageRecord) -> Option<Arc<TicketPage>> {
+        // Does not count for health: clients are served if the record can be written.
+        let (key, value) = (record.id.key(), Some(record.encode()));
+        let written = self
+            .write_in_batch(flows, KeyWrite { key, value, expected: Expected::Absent, floor: None })
+            .await;
+        self.metrics.wrote(&written);
+        let Ok(Written::At(revision)) = written else { return None };
+        Some(Arc::new(TicketPage { record, revision }))
+    }
+
+    /// Not repeated: after a failure, a failover may have brought back a record that refers to the page.
+    async fn delete_page(&self, page: &TicketPage) {
+        let (key, expected) = (page.record.id.key(), Expected::Revision(page.revision));
+        let _ = self.write_once(&Flow::MAINTENANCE.into(), &key, None, expected).await;
+    }
+}

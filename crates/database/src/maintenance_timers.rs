@@ -1,0 +1,38 @@
+//! The background work of a server, by the time at which it is due. `coordinator/maintenance.rs` does it.
+
+use std::time::Duration;
+
+use tenure_core::LockName;
+use tenure_runtime::Moment;
+use tenure_store::{Key, Revision};
+
+use crate::timers::Timers;
+
+/// Gives each server another order, so that it usually sees the write of another before it would make the same.
+pub(crate) const MAINTENANCE_JITTER: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+pub(crate) struct MaintenanceTimers {
+    /// When records need their next [checkpoint](crate::checkpoint).
+    pub(crate) checkpoints: Timers,
+    /// Locks whose known state may be wrong although the watch will report no change.
+    pub(crate) rereads: Timers<LockName>,
+    /// When to check whether a page is still needed.
+    pub(crate) pages: Timers<Key>,
+    /// Records of idle locks, ended sessions and deleted rows. Each is deleted only if it still has this revision.
+    pub(crate) deletions: Timers<Key, Revision>,
+}
+
+impl MaintenanceTimers {
+    /// Seeing the same revision again does not postpone its deletion.
+    pub(crate) fn schedule_deletion(&self, key: Key, revision: Revision, at: Moment) {
+        self.deletions.update(key, |timer| {
+            timer.filter(|(_, known)| *known == revision).or(Some((at, revision)))
+        });
+    }
+
+    /// Keeps the deletion of a revision above `order`.
+    pub(crate) fn cancel_deletion(&self, key: Key, order: u64) {
+        self.deletions.update(key, |timer| timer.filter(|(_, known)| known.order() > order));
+    }
+}
