@@ -10,8 +10,8 @@ pub(super) const GROUPS: &[Group] =
 
 /// For PostgreSQL, MariaDB, Redis and etcd.
 const CEILINGS: &[(&str, Quantity, [f64; 4])] = &[
-    ("cycle with a TTL", Bytes, [2_400.0, 5_500.0, 3_200.0, 2_400.0]),
-    ("cycle with a TTL", Statements, [4.2, 2.5, 5.2, 2.2]),
+    ("cycle with a request ID", Bytes, [3_900.0, 10_000.0, 6_500.0, 4_800.0]),
+    ("cycle with a request ID", Statements, [4.2, 2.5, 5.2, 2.2]),
     ("cycle in a session", Bytes, [2_800.0, 6_800.0, 4_000.0, 3_200.0]),
     ("hand-over, 250 waiters", Bytes, [6_000.0, 18_000.0, 10_000.0, 10_000.0]),
     ("hand-over, 250 waiters", Statements, [7.0, 5.0, 9.0, 4.0]),

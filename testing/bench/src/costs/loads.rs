@@ -51,9 +51,13 @@ pub(super) async fn run(group: Group, meter: &Meter<'_>) -> Result<(), BenchErro
 }
 
 async fn measure_cycles(meter: &Meter<'_>) -> Result<(), BenchError> {
-    let mut http = connect(&meter.tenure, "http", 1).await?;
-    let usage = measure_cycle(meter, &mut http[0]).await?;
-    meter.report("cycle with a TTL", &usage, &[Bytes, Statements, Commits]);
+    let mut requester = Requester::connect(&meter.tenure).await?;
+    let mut with_id = async || requester.cycle("bench/http/0").await;
+    for _ in 0..WARM_UP_CYCLES {
+        with_id().await?;
+    }
+    let usage = meter.repeat(meter.options.scale(CYCLES_PER_ROUND), with_id).await?;
+    meter.report("cycle with a request ID", &usage, &[Bytes, Statements, Commits]);
     let mut plain = connect(&meter.database, "plain", 1).await?;
     let plain = measure_cycle(meter, &mut plain[0]).await?;
     let mut library = connect(&meter.connect_library().await?, "library", 1).await?;

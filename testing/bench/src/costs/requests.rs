@@ -31,10 +31,19 @@ impl Requester {
         Ok(Requester { server: tenure.server.clone(), connection: tenure.server.connect().await? })
     }
 
-    /// Acquires a free lock with a TTL, and returns its lease.
+    /// Acquires a free lock with a TTL and a random request ID as long as a UUID, and returns its lease.
     pub(super) async fn acquire(&mut self, name: &str) -> Result<Value, BenchError> {
         let path = format!("/v1/locks/{name}/acquire");
-        Ok(self.post(&path, json!({"ttl": TTL_SECONDS})).await?["lease"].take())
+        let mut random = [0_u8; 18];
+        getrandom::fill(&mut random).expect("the system has random numbers");
+        let id = random.map(|byte| format!("{byte:02x}")).concat();
+        Ok(self.post(&path, json!({"ttl": TTL_SECONDS, "request_id": id})).await?["lease"].take())
+    }
+
+    /// Acquires and releases a free lock.
+    pub(super) async fn cycle(&mut self, name: &str) -> Result<(), BenchError> {
+        let lease = self.acquire(name).await?;
+        self.release(&format!("/v1/locks/{name}/release"), json!({"lease": lease})).await
     }
 
     /// Releases a lease without the name of its lock.
