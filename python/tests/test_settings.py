@@ -215,6 +215,11 @@ def test_servers_are_parsed() -> None:
     assert target.servers[1].authority == "[::1]:8443"
 
 
+@pytest.mark.parametrize("url", ["postgresql://h/d?sslmode=require", "mysql+pymysql://h/d", "rediss://h", "tls://h"])
+def test_schemes_of_other_clients_are_databases(url: str) -> None:
+    assert _url.parse(url).database == url
+
+
 def test_database_keeps_its_parameters() -> None:
     target = _url.parse("Postgres://u:p@h/db?a=1&prefix=x.&b=%2F")
     assert (target.database, target.prefix) == ("postgres://u:p@h/db?a=1&b=%2F", "x.")
@@ -253,9 +258,10 @@ def test_wrong_url_is_reported(url: str, why: str) -> None:
         _url.parse(url)
 
 
-def test_password_is_not_shown() -> None:
+@pytest.mark.parametrize("url", ["http://me:secret@a", "password=secret host=::1"])
+def test_password_is_not_shown(url: str) -> None:
     with pytest.raises(tenure.SettingsError) as caught:
-        _url.parse("http://me:secret@a")
+        _url.parse(url)
     assert "secret" not in str(caught.value)
     assert "secret" not in repr(_url.parse("postgres://me:secret@a/b"))
 

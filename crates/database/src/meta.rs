@@ -59,7 +59,7 @@ impl Context {
                 log_start(stored, meta, setting);
                 self.raise_format(meta.format);
                 self.begin_epoch(meta.epoch);
-                if meta.format >= FormatVersion::PAGES
+                if setting.is_some_and(|asked| asked >= FormatVersion::PAGES)
                     && let Err(error) = self.store.upgrade_layout().await
                 {
                     tracing::warn!(event = "tables_not_upgraded", why = %error);

@@ -19,11 +19,12 @@
 use std::sync::LazyLock;
 
 use ::redis::aio::ConnectionLike;
-use ::redis::{ErrorKind, FromRedisValue, RedisError, Script, ToRedisArgs};
+use ::redis::{Client, ErrorKind, FromRedisValue, RedisError, Script, ToRedisArgs};
 use async_trait::async_trait;
 use futures::future::BoxFuture;
+use tenure_store::StoreUrl;
 
-use crate::{Fenced, LockName, NotAccepted, NotInstalled, Token};
+use crate::{Cause, Fenced, LockName, NotAccepted, NotInstalled, Token};
 
 /// The script, for any client; its first lines explain how to call it.
 pub const SCRIPT: &str = include_str!("redis/guard.lua");
@@ -39,11 +40,14 @@ static PREVIOUS_SCRIPT: LazyLock<Script> =
 /// has forgotten the script; most client libraries then load it again by themselves.
 pub fn load(url: &str) -> BoxFuture<'_, Result<String, NotInstalled>> {
     Box::pin(async move {
+        let clients = clients(url).map_err(NotInstalled::Url)?;
         let loaded = async {
-            let client = ::redis::Client::open(url)?;
-            let mut connection = client.get_multiplexed_async_connection().await?;
-            PREVIOUS_SCRIPT.load_async(&mut connection).await?;
-            GUARD.load_async(&mut connection).await
+            for client in clients {
+                let mut connection = client.get_multiplexed_async_connection().await?;
+                PREVIOUS_SCRIPT.load_async(&mut connection).await?;
+                GUARD.load_async(&mut connection).await?;
+            }
+            Ok(GUARD.get_hash().to_owned())
         };
         loaded.await.map_err(|error: RedisError| match error.kind() {
             ErrorKind::InvalidClientConfig => NotInstalled::Url(error.into()),
@@ -52,6 +56,18 @@ pub fn load(url: &str) -> BoxFuture<'_, Result<String, NotInstalled>> {
             _ => NotInstalled::Unavailable(error.into()),
         })
     })
+}
+
+fn clients(url: &str) -> Result<Vec<Client>, Cause> {
+    // Only the client library has URLs for Unix sockets.
+    if url.split_once(':').is_some_and(|(scheme, _)| scheme.ends_with("unix")) {
+        return Ok(vec![Client::open(url)?]);
+    }
+    let url = StoreUrl::for_guard(url)?;
+    if url.driver != "redis" || url.hosts.is_empty() {
+        return Err("it must begin with redis:// or rediss://".into());
+    }
+    Ok(tenure_store::redis_clients(&url)?)
 }
 
 /// Writes to Redis if the token of the lock is not stale.

@@ -29,6 +29,14 @@ use crate::{Fenced, LockName, NotAccepted, NotInstalled, Token};
 const STALE: &str = "tenure_guard: stale token";
 /// Separates statements for the `mysql` client, which would otherwise end them inside a procedure.
 const DELIMITER: &str = "//\n";
+/// Logical replication copies no `CREATE`. A subscriber that lacks a table stops, for all of its tables.
+#[cfg(feature = "postgres")]
+const CHECK_PUBLICATIONS: &str = "
+DO $$ BEGIN
+  IF to_regclass('tenure_marks') IS NULL AND EXISTS (SELECT FROM pg_publication WHERE puballtables) THEN
+    RAISE 'a new table would stop the subscribers of a publication: run the SQL of --show on each of them, and then here';
+  END IF;
+END $$";
 
 /// A database that the guard supports.
 #[async_trait]
@@ -66,11 +74,11 @@ dialect!("sqlite", sqlx::Sqlite, "sql/sqlite.sql", "INSERT INTO tenure_guard VAL
 /// The SQL that creates the table and the procedure, for the command-line client (`psql`, `mysql`, `sqlite3`)
 /// of this URL's database. `None` if this crate was built without support for that database.
 pub fn script(url: &str) -> Option<&'static str> {
-    match scheme(url) {
+    match driver(url) {
         #[cfg(feature = "postgres")]
-        "postgres" | "postgresql" => Some(sqlx::Postgres::SCRIPT),
+        "postgres" => Some(sqlx::Postgres::SCRIPT),
         #[cfg(feature = "mysql")]
-        "mysql" | "mariadb" => Some(sqlx::MySql::SCRIPT),
+        "mysql" => Some(sqlx::MySql::SCRIPT),
         #[cfg(feature = "sqlite")]
         "sqlite" => Some(sqlx::Sqlite::SCRIPT),
         _ => None,
@@ -80,23 +88,38 @@ pub fn script(url: &str) -> Option<&'static str> {
 /// Creates the table and the procedure if they are missing.
 pub fn install(url: &str) -> BoxFuture<'_, Result<(), NotInstalled>> {
     Box::pin(async move {
-        let installed = match scheme(url) {
-            #[cfg(feature = "postgres")]
-            "postgres" | "postgresql" => install_in::<sqlx::Postgres>(url).await,
-            #[cfg(feature = "mysql")]
-            "mysql" | "mariadb" => install_in::<sqlx::MySql>(url).await,
-            #[cfg(feature = "sqlite")]
-            "sqlite" => install_in::<sqlx::Sqlite>(url).await.map_err(|error| of_file(url, error)),
-            other => Err(sqlx::Error::Configuration(
-                format!("there is no guard for `{other}:` URLs").into(),
-            )),
-        };
-        installed.map_err(|error| match error {
+        connect_and_install(url).await.map_err(|error| match error {
             sqlx::Error::Configuration(why) => NotInstalled::Url(why),
             sqlx::Error::Database(database_error) => NotInstalled::Refused(database_error.into()),
             other => NotInstalled::Unavailable(other.into()),
         })
     })
+}
+
+async fn connect_and_install(url: &str) -> Result<(), sqlx::Error> {
+    #[cfg(any(feature = "mysql", feature = "postgres"))]
+    let parse = || {
+        tenure_store::StoreUrl::for_guard(url).map_err(|bad| sqlx::Error::Configuration(bad.into()))
+    };
+    match driver(url) {
+        #[cfg(feature = "postgres")]
+        "postgres" => {
+            let mut connection = tenure_store::connect_to_postgres(&parse()?).await?;
+            connection.execute(raw_sql(CHECK_PUBLICATIONS)).await?;
+            install_in::<sqlx::Postgres>(connection).await
+        }
+        #[cfg(feature = "mysql")]
+        "mysql" => {
+            install_in::<sqlx::MySql>(tenure_store::connect_to_mysql(&parse()?).await?).await
+        }
+        #[cfg(feature = "sqlite")]
+        "sqlite" => {
+            let opened = sqlx::SqliteConnection::connect(url).await;
+            install_in::<sqlx::Sqlite>(opened.map_err(|error| of_file(url, error))?).await
+        }
+        // The error does not show it: text without a scheme may contain a password.
+        _ => Err(sqlx::Error::Configuration("there is no guard for its scheme".into())),
+    }
 }
 
 /// SQLite reports a missing file as one that it cannot open, and names none.
@@ -112,15 +135,14 @@ fn of_file(url: &str, error: sqlx::Error) -> sqlx::Error {
     sqlx::Error::Configuration(why.into())
 }
 
-fn scheme(url: &str) -> &str {
-    url.split(':').next().unwrap_or_default()
+fn driver(url: &str) -> &str {
+    tenure_store::driver_of_scheme(url.split(':').next().unwrap_or_default())
 }
 
-async fn install_in<D: Dialect>(url: &str) -> Result<(), sqlx::Error>
+async fn install_in<D: Dialect>(mut connection: D::Connection) -> Result<(), sqlx::Error>
 where
     for<'c> &'c mut D::Connection: Executor<'c, Database = D>,
 {
-    let mut connection = D::Connection::connect(url).await?;
     for statement in statements(D::SCRIPT) {
         connection.execute(raw_sql(statement)).await?;
     }

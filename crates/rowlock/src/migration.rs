@@ -1,7 +1,7 @@
 //! The statements that add the lock columns to a table and remove them. They neither rewrite the table nor
 //! block other programs, where the database allows that.
 
-use tenure_store::Dialect;
+use tenure_store::{Dialect, SqlStatement};
 
 use crate::catalogue::{Column, Shape};
 use crate::database::Database;
@@ -25,6 +25,8 @@ const BLOCKS_WRITERS: &str = "it has a FULLTEXT index, so the server copies the 
 const NEEDS_SUPER: &str = "its changes are recorded by triggers, which this user may not create while the server writes a binary log. Nothing was \
      changed: set log_bin_trust_function_creators=1 on the server, or run the statements that `tenure rowlock migrate` \
      prints without --apply as a user with the privilege SUPER";
+const STOPS_SUBSCRIBERS: &str = "a publication replicates it, and a subscriber that lacks a column or table would stop. Nothing was changed: \
+     run the statements that `tenure rowlock migrate` prints without --apply, first on each subscriber and then here";
 
 /// Statements that are run one after the other.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +83,7 @@ impl Database {
     /// Runs a migration. `done` is called after each statement.
     ///
     /// # Errors
-    /// [`Error::Unfit`] before the first statement, if one of them would be refused or would block writers.
+    /// [`Error::Unfit`] before the first statement, if one of them would be refused, block writers or stop a subscriber.
     /// Else the error of the first statement that failed. To continue, plan again: the new plan leaves out
     /// what is done.
     pub async fn apply(
@@ -89,10 +91,30 @@ impl Database {
         migration: &Migration,
         mut done: impl FnMut(&str) + Send,
     ) -> Result<(), Error> {
+        if self.stops_subscribers(migration).await? {
+            return Err(unfit(&migration.table, STOPS_SUBSCRIBERS.to_owned()));
+        }
         if let Some(why) = self.obstacle(migration).await {
             return Err(unfit(&migration.table, why.to_owned()));
         }
         Ok(self.sql.alter(&migration.statements, &mut done).await?)
+    }
+
+    /// PostgreSQL's logical replication copies no `CREATE` or `ALTER`.
+    async fn stops_subscribers(&self, migration: &Migration) -> Result<bool, Error> {
+        if self.sql.dialect() != Dialect::Postgres {
+            return Ok(false);
+        }
+        let has = |words| migration.statements.iter().any(|statement| statement.contains(words));
+        let text = format!(
+            "SELECT pubname::text FROM pg_publication WHERE {} AND puballtables UNION ALL \
+             SELECT pubname::text FROM pg_publication_tables, pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
+             WHERE {} AND c.oid = to_regclass($1) AND (schemaname, tablename) = (nspname, relname)",
+            has("CREATE TABLE"),
+            has("ADD COLUMN"),
+        );
+        let values = vec![quoted_path(Dialect::Postgres, &migration.table).as_str().into()];
+        Ok(!self.sql.read(&SqlStatement { text, values }).await?.is_empty())
     }
 
     /// Why a migration should not be started. MariaDB and MySQL commit each statement by itself, so a failure

@@ -92,8 +92,10 @@ fn is_directive(text: &str) -> bool {
 fn filter(level: &str) -> Result<Targets, String> {
     let directives = if LEVELS.contains(&level) {
         // openraft logs at each heartbeat that a node does not respond. What matters of it is logged by `tenure_log`.
+        // sqlx logs a malformed line of the password file.
         format!(
-            "warn,openraft=off,tenure={level},tenure_core={level},tenure_log={level},tenure_server={level}"
+            "warn,openraft=off,sqlx_postgres::options::pgpass=off,\
+             tenure={level},tenure_core={level},tenure_log={level},tenure_server={level}"
         )
     } else {
         // `Targets` accepts any word as a target, and then nothing would be logged.

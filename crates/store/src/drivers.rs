@@ -48,7 +48,13 @@ use std::sync::Arc;
 
 use futures::future::BoxFuture;
 
+#[cfg(feature = "redis")]
+pub use self::redis::redis_clients;
 pub use memory::Memory;
+#[cfg(feature = "mysql")]
+pub use mysql::connect_to_mysql;
+#[cfg(feature = "postgres")]
+pub use postgres::connect_to_postgres;
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use sql::statement::{Dialect, SqlRow, SqlStatement, SqlValue};
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]

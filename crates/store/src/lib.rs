@@ -30,6 +30,7 @@ pub mod conformance;
 mod cursor;
 mod driver_info;
 mod drivers;
+mod encryption;
 mod error;
 mod intercept;
 mod key;
@@ -41,12 +42,19 @@ mod position;
 mod revision;
 mod store;
 mod url;
+mod url_aliases;
 mod url_parser;
 pub mod vet;
 
 pub use capabilities::{Capabilities, Reads, Survives};
 pub use cursor::Cursor;
 pub use driver_info::DriverInfo;
+#[cfg(feature = "mysql")]
+pub use drivers::connect_to_mysql;
+#[cfg(feature = "postgres")]
+pub use drivers::connect_to_postgres;
+#[cfg(feature = "redis")]
+pub use drivers::redis_clients;
 pub use drivers::{DATABASE_DRIVERS, DRIVERS, Memory, find_driver, open};
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use drivers::{Dialect, SqlDatabase, SqlRow, SqlStatement, SqlValue};
@@ -63,7 +71,7 @@ pub use position::{PartitionOffset, Position};
 pub use revision::{Expected, Revision};
 pub use store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Versioned, Written};
 pub use url::{BadUrl, StoreUrl};
-pub use url_parser::url_for_scheme;
+pub use url_aliases::driver_of_scheme;
 
 /// Former names of [`DriverInfo`], [`DRIVERS`] and [`find_driver`].
 #[doc(hidden)]

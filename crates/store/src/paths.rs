@@ -9,6 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use percent_encoding::percent_decode_str;
 
 use crate::url::{BadUrl, StoreUrl};
+use crate::url_aliases::is_file_alias;
 
 /// The options of database URLs that name a file.
 const FILE_OPTIONS: [&str; 4] = ["ca", "cert", "key", "credentials"];
@@ -124,7 +125,9 @@ impl PathResolver {
         };
         for (index, pair) in query.iter().flat_map(|query| query.split('&')).enumerate() {
             resolved.push(if index == 0 { '?' } else { '&' });
-            let file = pair.split_once('=').filter(|(name, _)| FILE_OPTIONS.contains(name));
+            let file = pair
+                .split_once('=')
+                .filter(|(name, value)| FILE_OPTIONS.contains(name) || is_file_alias(name, value));
             match file.and_then(|(name, path)| Some((name, decoded(path)?))) {
                 Some((name, path)) => {
                     resolved += &format!("{name}={}", encoded(&self.file(Path::new(&path))));

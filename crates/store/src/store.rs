@@ -46,7 +46,8 @@ pub trait Store: Send + Sync + 'static {
     }
 
     /// Tells the driver that programs before format version 9 no longer use the database. It may change to a layout that they
-    /// refuse. Contents, revisions and cursors stay, and the store also works after an error.
+    /// refuse. Contents, revisions and cursors stay, and the store also works after an error. It can delay all writes, so only an
+    /// operator's request calls it.
     async fn upgrade_layout(&self) -> Result<(), StoreError> {
         Ok(())
     }

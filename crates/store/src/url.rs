@@ -41,7 +41,7 @@ pub struct StoreUrl {
     pub user: Option<String>,
     /// The password.
     pub password: Option<String>,
-    /// Hosts and their ports. There is at least one if the URL has a `//`. IPv6 addresses have no brackets.
+    /// Hosts and their ports. IPv6 addresses have no brackets.
     pub hosts: Vec<(String, Option<u16>)>,
     /// The text after the hosts, without the first slash; without hosts, the path of a file.
     pub path: String,
@@ -53,6 +53,12 @@ impl StoreUrl {
     /// The value of an option.
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(String::as_str)
+    }
+
+    /// A user without a password, which the clients of NATS and Redis read as a secret.
+    pub fn token(&self) -> Option<&str> {
+        let is_secret = self.password.is_none() && matches!(&*self.driver, "nats" | "redis");
+        self.user.as_deref().filter(|_| is_secret)
     }
 
     /// Rejects other options than these.
@@ -85,12 +91,14 @@ impl fmt::Display for StoreUrl {
             return write!(f, "{}:{}", self.driver, self.path);
         }
         write!(f, "{}://", self.driver)?;
-        if let Some(user) = &self.user {
+        if let Some(user) = &self.user
+            && self.token().is_none()
+        {
             write!(f, "{user}@")?;
         }
         for (index, (host, port)) in self.hosts.iter().enumerate() {
             let comma = if index > 0 { "," } else { "" };
-            write!(f, "{comma}{}", bracketed(host))?;
+            write!(f, "{comma}{}", bracketed(host).replace('/', "%2F"))?;
             if let Some(port) = port {
                 write!(f, ":{port}")?;
             }

@@ -1,11 +1,19 @@
 //! Parses database URLs, and explains what is wrong with them.
 
+#[cfg(test)]
+#[cfg(all(feature = "mysql", feature = "nats", feature = "postgres", feature = "redis"))]
+mod tests;
+mod translation;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
 
+use self::translation::{Environment, add_libpq_variables, translate_options};
+use crate::encryption::Encryption;
+use crate::url_aliases::{TLS_SCHEMES, driver_of_scheme, is_about_security};
 use crate::{BadUrl, DATABASE_DRIVERS, DRIVERS, StoreUrl, find_driver};
 
 impl fmt::Display for BadUrl {
@@ -16,7 +24,7 @@ impl fmt::Display for BadUrl {
                 "this program has no driver `{driver}`: build it with `--features {driver}`"
             ),
             BadUrl::Driver { driver } => {
-                write!(f, "this program has no driver `{driver}`: use {}", suggestion(driver))
+                write!(f, "this program has no driver `{driver}`: use one of {}", examples())
             }
             BadUrl::Part { part, why } => write!(f, "{part} of the database URL {why}"),
             BadUrl::Option { driver, option, known } => {
@@ -27,68 +35,187 @@ impl fmt::Display for BadUrl {
     }
 }
 
-/// The URL to use instead of one with a scheme that other clients of a database have, such as `rediss`.
-pub fn url_for_scheme(scheme: &str) -> Option<&'static str> {
-    let (driver, example) = match scheme {
-        "valkey" => ("redis", "redis://host"),
-        "rediss" | "valkeys" => ("redis", "redis://host/?tls=on"),
-        "tls" => ("nats", "nats://host/?tls=on"),
-        _ => return None,
-    };
-    find_driver(driver).map(|_| example)
-}
-
-/// The URL to use instead of one with an unknown driver.
-fn suggestion(driver: &str) -> String {
-    if let Some(example) = url_for_scheme(driver) {
-        return format!("`{example}`");
-    }
+fn examples() -> String {
     let examples = DRIVERS.iter().filter_map(|info| info.examples.first());
     let examples: Vec<String> = examples.map(|example| format!("`{example}`")).collect();
-    format!("one of {}", examples.join(", "))
+    examples.join(", ")
 }
 
 impl FromStr for StoreUrl {
     type Err = BadUrl;
 
+    /// Also reads the schemes, options and environment variables of the database's own client.
     fn from_str(text: &str) -> Result<Self, BadUrl> {
-        let (driver, rest) = text.split_once(':').unwrap_or((text, ""));
-        if find_driver(driver).is_none() {
-            return Err(BadUrl::Driver { driver: driver.into() });
-        }
-        let (rest, options) = match rest.split_once('?') {
-            Some((rest, options)) => (rest, read_options(options)?),
-            None => (rest, BTreeMap::new()),
-        };
-        let driver = driver.to_owned();
-        let Some(rest) = rest.strip_prefix("//") else {
-            let path = decode("the path", rest)?;
-            return Ok(StoreUrl {
-                driver,
-                user: None,
-                password: None,
-                hosts: vec![],
-                path,
-                options,
-            });
-        };
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
-        if path.contains('@') && !authority.contains('@') {
-            let why = "contains an `@`, which must be written `%40` (write a `/` in a user or \
-                password as `%2F`)";
-            return Err(BadUrl::Part { part: "the path", why: why.into() });
-        }
-        let (user, password, hosts) = match authority.rsplit_once('@') {
-            Some((login, hosts)) => {
-                let (user, password) = read_user(login)?;
-                (Some(user), password, hosts)
-            }
-            None => (None, None, authority),
-        };
-        let hosts = hosts.split(',').map(read_host).collect::<Result<_, _>>()?;
-        let path = decode("the path", path)?;
-        Ok(StoreUrl { driver, user, password, hosts, path, options })
+        parse_for_store(text, &variable)
     }
+}
+
+impl StoreUrl {
+    /// Parses the URL of a database that a guard protects. The defaults are those of the client libraries, and unknown options
+    /// are ignored unless they are about security.
+    pub fn for_guard(text: &str) -> Result<Self, BadUrl> {
+        parse_for_guard(text, &variable)
+    }
+}
+
+fn variable(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+fn parse_for_store(text: &str, environment: Environment<'_>) -> Result<StoreUrl, BadUrl> {
+    let (base, query) = text.split_once('?').unwrap_or((text, ""));
+    let options = read_options(query)?;
+    let (scheme, mut url) = read_base(base)?;
+    for (name, value) in options {
+        if url.options.insert(name.clone(), value).is_some() {
+            return Err(BadUrl::Part { part: "an option", why: format!("`{name}` occurs twice") });
+        }
+    }
+    // `postgres://HOST` has defaults of its own. Variables for other programs must not move its locks to another database.
+    let has_own_defaults = !base.contains("//") || (scheme == url.driver && !url.hosts.is_empty());
+    if url.driver == "postgres" && !has_own_defaults {
+        return translate_as_libpq(url, environment);
+    }
+    translate(&scheme, url, environment)
+}
+
+fn parse_for_guard(text: &str, environment: Environment<'_>) -> Result<StoreUrl, BadUrl> {
+    let fragment = text.rsplit_once('#').filter(|(_, fragment)| !fragment.contains(['@', '=']));
+    let text = fragment.map_or(text, |(text, _)| text).trim();
+    let (base, query) = text.split_once('?').unwrap_or((text, ""));
+    let options = read_options(&query.replace('+', " "))?;
+    let (scheme, mut url) = read_base(base)?;
+    url.path = url.path.trim_matches('/').into();
+    let mut settings = Vec::new();
+    for (name, value) in options {
+        match name.strip_prefix("options[").and_then(|name| name.strip_suffix(']')) {
+            Some(name) => settings.push(format!("-c {name}={}", value.replace(' ', r"\ "))),
+            None if name == "options" => settings.push(value),
+            None => drop(url.options.insert(name, value)),
+        }
+    }
+    url.options.extend((!settings.is_empty()).then(|| ("options".into(), settings.join(" "))));
+    if url.driver == "mysql" {
+        add_defaults(&mut url, "localhost", "root");
+    }
+    let mut url = match url.driver.as_str() {
+        "postgres" => translate_as_libpq(url, environment)?,
+        _ => translate(&scheme, url, environment)?,
+    };
+    let known = find_driver(&url.driver).map_or(&[][..], |info| info.options);
+    url.options.retain(|name, _| known.contains(&&**name) || is_about_security(name));
+    url.allow_options(known)?;
+    Ok(url)
+}
+
+fn translate(
+    scheme: &str,
+    mut url: StoreUrl,
+    environment: Environment<'_>,
+) -> Result<StoreUrl, BadUrl> {
+    let demand = TLS_SCHEMES.contains(&scheme).then_some(Encryption::Verified);
+    translate_options(&mut url, demand, environment)?;
+    if ["postgres", "mysql", "redis"].contains(&url.driver.as_str()) {
+        url.user = url.options.remove("user").or(url.user);
+        url.password = url.options.remove("password").or(url.password);
+        url.path = url.options.remove("path").unwrap_or(url.path);
+        replace_hosts(&mut url)?;
+    }
+    Ok(url)
+}
+
+fn translate_as_libpq(mut url: StoreUrl, environment: Environment<'_>) -> Result<StoreUrl, BadUrl> {
+    add_libpq_variables(&mut url, environment);
+    #[cfg(feature = "postgres")]
+    {
+        let defaults = sqlx::postgres::PgConnectOptions::new_without_pgpass();
+        add_defaults(&mut url, defaults.get_host(), defaults.get_username());
+    }
+    let mut url = translate("postgresql", url, environment)?;
+    if url.path.is_empty() {
+        url.path = url.user.clone().unwrap_or_default();
+    }
+    Ok(url)
+}
+
+fn add_defaults(url: &mut StoreUrl, host: &str, user: &str) {
+    if url.hosts.is_empty() {
+        url.hosts.push((host.into(), None));
+    }
+    if url.user.as_ref().is_none_or(String::is_empty) {
+        url.user = Some(user.into());
+    }
+}
+
+/// Applies the options `host`, `hostaddr` and `port`, which are lists. A single port is for all hosts.
+fn replace_hosts(url: &mut StoreUrl) -> Result<(), BadUrl> {
+    if let Some(names) = url.options.remove("hostaddr").or(url.options.remove("host")) {
+        let ports = url.hosts.iter().map(|(_, port)| *port).cycle().chain(std::iter::repeat(None));
+        url.hosts = names.split(',').map(Into::into).zip(ports).collect();
+    }
+    let Some(ports) = url.options.remove("port") else { return Ok(()) };
+    if ![1, url.hosts.len()].contains(&ports.split(',').count()) {
+        let why = "must be one number, or one for each host".into();
+        return Err(BadUrl::Part { part: "the port", why });
+    }
+    for ((_, port), text) in url.hosts.iter_mut().zip(ports.split(',').cycle()) {
+        *port = Some(read_port(text)?);
+    }
+    Ok(())
+}
+
+/// Reads the text before the `?`. Also returns its scheme.
+fn read_base(text: &str) -> Result<(String, StoreUrl), BadUrl> {
+    let (scheme, rest) = text.split_once(':').unwrap_or((text, ""));
+    if scheme.contains(['=', '@']) {
+        // The error does not show it: it may be a list of settings with a password.
+        let why = format!("is missing: use one of {}", examples());
+        return Err(BadUrl::Part { part: "the scheme", why });
+    }
+    let scheme = scheme.to_ascii_lowercase();
+    let driver = driver_of_scheme(&scheme).to_owned();
+    if find_driver(&driver).is_none() {
+        return Err(BadUrl::Driver { driver });
+    }
+    let (hosts, path, options) = (Vec::new(), String::new(), BTreeMap::new());
+    let mut url = StoreUrl { driver, user: None, password: None, hosts, path, options };
+    match rest.strip_prefix("//") {
+        // Clients of NATS repeat the scheme and the login for each server.
+        Some(rest) if url.driver == "nats" => {
+            let login = rest.find('@').map_or("", |end| &rest[..=end]);
+            read_location(&rest.replace(&format!(",{scheme}://{login}"), ","), &mut url)?;
+        }
+        Some(rest) => read_location(rest, &mut url)?,
+        None => url.path = decode("the path", rest)?,
+    }
+    Ok((scheme, url))
+}
+
+/// `user:password@host,host/path`.
+fn read_location(text: &str, url: &mut StoreUrl) -> Result<(), BadUrl> {
+    let (authority, path) = text.split_once('/').unwrap_or((text, ""));
+    if path.contains('@') && !authority.contains('@') {
+        let why = "contains an `@`, which must be written `%40` (write a `/` in a user or \
+            password as `%2F`)";
+        return Err(BadUrl::Part { part: "the path", why: why.into() });
+    }
+    url.path = decode("the path", path)?;
+    let mut hosts = authority;
+    if let Some((login, rest)) = authority.rsplit_once('@') {
+        let (user, password) = read_user(login)?;
+        (url.user, url.password, hosts) = (Some(user), password, rest);
+    }
+    if !hosts.contains(',') {
+        hosts = hosts.strip_suffix(':').unwrap_or(hosts);
+    }
+    // An option or a variable can name the host of an SQL database.
+    let is_sql = url.driver == "postgres" || url.driver == "mysql";
+    match hosts.rsplit_once(':') {
+        None if is_sql && hosts.is_empty() => {}
+        Some(("", port)) if is_sql => drop(url.options.insert("port".into(), port.into())),
+        _ => url.hosts = hosts.split(',').map(read_host).collect::<Result<_, _>>()?,
+    }
+    Ok(())
 }
 
 fn read_user(text: &str) -> Result<(String, Option<String>), BadUrl> {
@@ -109,18 +236,24 @@ fn read_host(text: &str) -> Result<(String, Option<u16>), BadUrl> {
     if host.is_empty() {
         return Err(BadUrl::Part { part: "the host", why: "is missing".into() });
     }
+    if host.contains('=') && !host.starts_with('%') {
+        // The error does not show it: it may be `password=…`.
+        let why = "contains a `=` (write options after a `?`)".into();
+        return Err(BadUrl::Part { part: "the host", why });
+    }
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-    let number = |port: &str| {
-        let number = port.parse::<u16>().ok().filter(|port| *port > 0);
-        // The error does not show it: it may be part of a password with a slash.
-        let why = "must be a number from 1 to 65535 (write a `/` in a user or password as `%2F`)";
-        number.ok_or_else(|| BadUrl::Part { part: "the port", why: why.into() })
-    };
-    Ok((decode("the host", bare)?, port.map(number).transpose()?))
+    Ok((decode("the host", bare)?, port.map(read_port).transpose()?))
 }
 
-fn read_options(text: &str) -> Result<BTreeMap<String, String>, BadUrl> {
-    let mut options = BTreeMap::new();
+fn read_port(text: &str) -> Result<u16, BadUrl> {
+    let number = text.parse::<u16>().ok().filter(|port| *port > 0);
+    // The error does not show it: it may be part of a password with a slash.
+    let why = "must be a number from 1 to 65535 (write a `/` in a user or password as `%2F`)";
+    number.ok_or_else(|| BadUrl::Part { part: "the port", why: why.into() })
+}
+
+fn read_options(text: &str) -> Result<Vec<(String, String)>, BadUrl> {
+    let mut options = Vec::new();
     for pair in text.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let (name, value) = (decode("an option", name)?, decode("an option", value)?);
@@ -129,10 +262,7 @@ fn read_options(text: &str) -> Result<BTreeMap<String, String>, BadUrl> {
             let why = "contains an `@` in its name (write a `?` in a user or password as `%3F`)";
             return Err(BadUrl::Part { part: "an option", why: why.into() });
         }
-        if options.insert(name.clone(), value).is_some() {
-            let why = format!("`{name}` occurs twice");
-            return Err(BadUrl::Part { part: "an option", why });
-        }
+        options.push((name, value));
     }
     Ok(options)
 }
@@ -140,51 +270,4 @@ fn read_options(text: &str) -> Result<BTreeMap<String, String>, BadUrl> {
 fn decode(part: &'static str, text: &str) -> Result<String, BadUrl> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded.map(Into::into).map_err(|_| BadUrl::Part { part, why: "is not valid UTF-8".into() })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_ipv6_address_is_separated_from_its_port() {
-        let url: StoreUrl = "etcd://[::1]:79,[fe80::2],host/p".parse().unwrap();
-        assert_eq!(url.hosts[0], ("::1".into(), Some(79)));
-        assert_eq!(url.addresses(5), ["[::1]:79", "[fe80::2]:5", "host:5"]);
-        assert_eq!(url.to_string(), "etcd://[::1]:79,[fe80::2],host/p");
-    }
-
-    #[test]
-    #[cfg(all(feature = "nats", feature = "redis"))]
-    fn an_unknown_driver_error_suggests_the_right_url() {
-        for (driver, instead) in [
-            ("rediss", "use `redis://host/?tls=on`"),
-            ("valkey", "use `redis://host`"),
-            ("tls", "use `nats://host/?tls=on`"),
-            ("mongodb", "use one of `memory:`"),
-        ] {
-            let said = format!("{driver}://host").parse::<StoreUrl>().unwrap_err().to_string();
-            assert!(said.contains(instead), "{said}");
-        }
-    }
-
-    #[test]
-    fn a_driver_that_is_not_built_in_names_its_feature() {
-        let said = BadUrl::Driver { driver: "ramcloud".into() }.to_string();
-        assert!(said.ends_with("build it with `--features ramcloud`"), "{said}");
-    }
-
-    #[test]
-    fn an_unescaped_password_is_not_shown() {
-        for (text, hint) in [
-            ("memory://user:secr/et@host", "%2F"),
-            ("memory://user:12/secret@host", "%2F"),
-            ("memory://user:12?secret@host", "%3F"),
-        ] {
-            let said = text.parse::<StoreUrl>().map_err(|bad| bad.to_string());
-            let said = said.map_or_else(|said| said, |url| url.to_string());
-            assert!(!said.contains("secr"), "{text}: {said}");
-            assert!(said.contains(hint), "{text}: {said}");
-        }
-    }
 }

@@ -27,6 +27,8 @@ _OF_PROGRAM = (
     "sqlite",
     "zookeeper",
 )
+# The schemes of the databases' own clients, and of SQLAlchemy.
+_ALIASES = r"(postgres|postgresql|mysql|mysql2|mariadb)(\+\w+)?|rediss|valkeys?|tls"
 
 
 # Returns the path of a Unix socket, once a program listens there. Its argument is a path where none does any more.
@@ -86,11 +88,11 @@ def parse(url: str) -> Target:
     if all(re.fullmatch(r"\s*([\w.-]+|\[[\w:]+\]):\d+(/\S*)?", one, re.ASCII) for one in url.split(",")):
         meant = ",".join(f"http://{one.strip()}" for one in url.split(","))
         raise _wrong(url, f"did you mean `{meant}`?")
-    if not colon:
+    if not colon or "=" in scheme:
         raise _wrong(url, "it must begin with http:, https:, unix: or a database such as postgres:")
     if scheme in ("http", "https", "unix"):
         return _servers(url)
-    if scheme in _OF_PROGRAM:
+    if scheme in _OF_PROGRAM or re.fullmatch(_ALIASES, scheme):
         rest, _, query = url.strip()[len(scheme) + 1 :].partition("?")
         if scheme == "file" and not rest.removeprefix("//"):
             raise _wrong(url, "the directory is missing")
@@ -197,8 +199,8 @@ def _wrong(url: str, why: str) -> SettingsError:
 
 def redacted(url: str) -> str:
     """The URL for messages. Only its scheme if it may contain a password."""
-    _, _, query = url.partition("?")
-    if "@" in url or any(not part.startswith("prefix=") for part in filter(None, query.split("&"))):
+    base, _, query = url.partition("?")
+    if "@" in url or "=" in base or any(not part.startswith("prefix=") for part in filter(None, query.split("&"))):
         scheme, colon, _ = url.partition(":")
-        return f"{scheme}:…" if colon else "…"
+        return f"{scheme}:…" if colon and "=" not in scheme else "…"
     return url

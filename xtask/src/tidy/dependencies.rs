@@ -24,7 +24,7 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 22] = [
             "tenure-database",
         ],
     ),
-    ("tenure-guard", &["tenure-core", "tenure-api"]),
+    ("tenure-guard", &["tenure-core", "tenure-api", "tenure-store"]),
     (
         "tenure",
         &[

@@ -376,7 +376,9 @@ fn api_key_source(config: &Config) -> Value {
 }
 
 fn has_secret(url: &StoreUrl) -> bool {
-    url.password.is_some() || url.options.keys().any(|name| is_secret(name))
+    url.password.is_some()
+        || url.token().is_some()
+        || url.options.keys().any(|name| is_secret(name))
 }
 
 fn is_secret(option: &str) -> bool {

@@ -68,9 +68,8 @@ fn wrong_settings_of_a_database_are_explained() {
     let (home, redis) = (TempDir::new().unwrap(), Redis::start(&[]).unwrap());
     let limited = ZooKeeper::start_with(1, "maxClientCnxns=1\n").unwrap();
     for (url, status, advice) in [
-        (format!("rediss://127.0.0.1:{}", redis.port), 64, "use `redis://host/?tls=on`"),
-        (format!("valkey://127.0.0.1:{}", redis.port), 64, "use `redis://host`"),
-        (format!("redis://127.0.0.1:{}/99", redis.port), 64, "cannot be used"),
+        (format!("rediss://127.0.0.1:{}?tls=off", redis.port), 64, "turns TLS off"),
+        (format!("valkey://127.0.0.1:{}/99", redis.port), 64, "cannot be used"),
         (format!("zookeeper://{}/x", limited.addresses()), 69, "maxClientCnxns"),
     ] {
         let done = run(&mut tenure(home.path(), &url, &["lock", "a", "--", "true"]));

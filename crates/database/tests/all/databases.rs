@@ -10,6 +10,7 @@ mod standby;
 mod storage_full;
 mod stress;
 mod suspended_process;
+mod table_versions;
 
 /// Makes a test for each pair of a database and a function.
 macro_rules! test_over {

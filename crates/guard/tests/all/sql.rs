@@ -239,3 +239,20 @@ fn printed_script_runs_in_the_database_clients() {
     let refused = MARIADB.sql(&database, "CALL tenure_guard('a', 1)").unwrap_err().to_string();
     assert!(refused.contains("(TN412)"), "{refused}");
 }
+
+#[tokio::test]
+async fn urls_mean_what_they_mean_for_a_store() {
+    for url in [postgres(), mariadb()] {
+        let url = url.replace("://", "+library://");
+        sql::install(&format!("{url}?tls=on")).await.unwrap_err();
+        sql::install(&format!("{url}?unknown=1")).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn table_is_not_added_to_a_publication() {
+    let url = postgres();
+    POSTGRES.sql(url.rsplit('/').next().unwrap(), "CREATE PUBLICATION app FOR ALL TABLES").unwrap();
+    let refused = sql::install(&url).await.unwrap_err().to_string();
+    assert!(refused.contains("subscribers"), "{refused}");
+}

@@ -29,6 +29,7 @@ use crate::store::Event;
 use crate::url::StoreUrl;
 
 use connector::MySqlConnector;
+pub use connector::connect_to_mysql;
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) use dialect::executor;
 

@@ -56,9 +56,11 @@ pub(super) fn tls(url: &StoreUrl) -> Result<Option<Tls>, BadUrl> {
             return Err(BadUrl::Part { part: "the option `tls`", why });
         }
     };
-    if !is_enabled {
-        return Ok(None);
-    }
+    is_enabled.then(|| certificates(url)).transpose()
+}
+
+/// The files of the options `ca`, `cert` and `key`.
+pub(super) fn certificates(url: &StoreUrl) -> Result<Tls, BadUrl> {
     let authority = file(url, "ca", "the option `ca`")?;
     let certificate = file(url, "cert", "the option `cert`")?;
     let key = file(url, "key", "the option `key`")?;
@@ -70,7 +72,7 @@ pub(super) fn tls(url: &StoreUrl) -> Result<Option<Tls>, BadUrl> {
             return Err(BadUrl::Part { part: "the options `cert` and `key`", why });
         }
     };
-    Ok(Some(Tls { authority, identity }))
+    Ok(Tls { authority, identity })
 }
 
 fn file(url: &StoreUrl, option: &str, part: &'static str) -> Result<Option<Vec<u8>>, BadUrl> {

@@ -6,6 +6,7 @@ mod dialect;
 mod layout;
 mod login;
 mod notifications;
+mod pooler;
 mod settings;
 mod setup;
 mod standby;
@@ -32,6 +33,7 @@ use crate::limits::VALUE_BYTES_MAX;
 use crate::store::Event;
 use crate::url::StoreUrl;
 
+pub use connector::connect_to_postgres;
 use connector::{PgConnector, PgHosts};
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) use dialect::executor;
@@ -46,7 +48,18 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     database: "PostgreSQL",
     examples: &["postgres://user:password@host:5432/database"],
     port: Some(5432),
-    options: &["timeout", "changes", "connections", "tls", "ca", "cert", "key"],
+    options: &[
+        "timeout",
+        "changes",
+        "connections",
+        "tls",
+        "ca",
+        "cert",
+        "key",
+        "tables",
+        "application_name",
+        "options",
+    ],
     oldest: "12",
     tested: "15.18",
     total_order: false,
@@ -58,6 +71,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
 pub(super) struct Postgres {
     id: String,
     options: SqlOptions,
+    tables: layout::TablesOption,
     pool: Pool<PgConnector>,
     low_marks: LowMarks,
     confirmations: standby::Confirmations,
@@ -116,7 +130,7 @@ impl Tables for Postgres {
     }
 
     async fn upgrade_layout(&self) -> Result<(), StoreError> {
-        query!(self.pool, |connection| layout::upgrade(connection))
+        query!(self.pool, |connection| layout::upgrade(connection, self.tables))
             .map_err(QueryError::into_read_error)
     }
 

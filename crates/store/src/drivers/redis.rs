@@ -141,6 +141,20 @@ fn open_error(url: &str, failure: CommandError) -> OpenError {
     }
 }
 
+/// A client for each host of a URL. They use RESP2, which every server has.
+pub fn redis_clients(url: &StoreUrl) -> Result<Vec<::redis::Client>, BadUrl> {
+    let mut url = crate::paths::with_full_paths(url)?;
+    // The caller sets the time limit.
+    url.options.remove("timeout");
+    let login = read_url(&url)?.login;
+    let client = |(host, port): (String, Option<u16>)| {
+        let address = Address { host, port: port.unwrap_or(PORT) };
+        let wrong = |error| BadUrl::Part { part: "a file", why: format!("is invalid: {error}") };
+        login.client(&address, ::redis::ProtocolVersion::RESP2).map_err(wrong)
+    };
+    url.hosts.into_iter().map(client).collect()
+}
+
 /// `redis://host/0`, `redis://h1,h2/?sentinel=NAME`, `redis://h1,h2,h3/?cluster=1`.
 fn read_url(url: &StoreUrl) -> Result<Nodes, BadUrl> {
     let wrong = |part, why: &str| BadUrl::Part { part, why: why.into() };

@@ -32,7 +32,7 @@ pub(super) use change_poller::poll;
 pub(super) use error_text::database_message;
 pub(super) use error_text::error_message;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
-pub(super) use hosts::{Encryption, Host, HostSettings, Hosts, apply_settings};
+pub(super) use hosts::{Host, HostSettings, Hosts, apply_settings, connect_for_guard};
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(super) use low_marks::LowMarks;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]

@@ -23,6 +23,14 @@ mod ramcloud;
 mod redis;
 #[cfg(feature = "rethinkdb")]
 mod rethinkdb;
+#[cfg(all(
+    feature = "etcd",
+    feature = "mysql",
+    feature = "nats",
+    feature = "postgres",
+    feature = "zookeeper"
+))]
+mod silent_host;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod sql;
 #[cfg(all(feature = "mysql", feature = "postgres"))]

@@ -10,7 +10,7 @@ use tenure_store::{
 use tenure_test_databases::postgres::Postgres;
 
 use crate::operations::{
-    all, create, current_cursor, in_time, key, text, value, write_until_resolved,
+    all, create, current_cursor, in_time, key, text, value, wait_until, write_until_resolved,
 };
 use crate::sql::{self, Database, open, url};
 use crate::watches::assert_dropped_watches_end;
@@ -51,8 +51,6 @@ pub(crate) async fn fixture() -> Fixture {
         open(&*SERVER, SERVER.port, &DATABASE, "").await,
         open(&*SERVER, SERVER.port, &DATABASE, "").await,
     );
-    // The other tests have tables of version 1.
-    crate::operations::wait_until(async || one.upgrade_layout().await.is_ok()).await;
     super::fixture(one, two)
 }
 
@@ -289,9 +287,18 @@ async fn pgbouncer_requires_session_pooling() {
     let server = start();
     let database = server.new_database();
     let lends = server.pooler("transaction").unwrap();
-    let opened = tenure_store::open(&url(&server, lends.port, &database, "")).await;
+    let pooled = url(&server, lends.port, &database, "");
+    let mut application = tenure_store::connect_to_postgres(&pooled).await.unwrap();
+    #[cfg(all(feature = "mysql", feature = "sqlite"))]
+    assert!(matches!(tenure_store::SqlDatabase::open(&pooled).await, Err(OpenError::Unfit { .. })));
+    let opened = tenure_store::open(&pooled).await;
     let Err(OpenError::Unfit { why, .. }) = opened else { panic!("{:?}", opened.err()) };
     assert!(why.contains("pool_mode = session"), "{why}");
+    // The pooler sets these itself for each client.
+    let changed = "SELECT name FROM pg_prepared_statements UNION SELECT name FROM pg_settings WHERE source = 'session' \
+                   AND name NOT IN ('application_name', 'client_encoding', 'DateStyle', 'TimeZone')";
+    let changed = sqlx::raw_sql(changed).fetch_all(&mut application).await.unwrap();
+    assert!(changed.is_empty(), "{changed:?}");
 
     let pooler = server.pooler("session").unwrap();
     let store = open(&server, pooler.port, &database, "").await;
@@ -370,4 +377,61 @@ async fn dropped_watches_end() {
     let database = SERVER.new_database();
     let listeners = async || SERVER.run(&database, LISTENERS).trim().parse().unwrap();
     assert_dropped_watches_end(&*open(&*SERVER, SERVER.port, &database, "").await, listeners).await;
+}
+
+#[tokio::test]
+async fn a_subscriber_is_not_stopped() {
+    let server = Postgres::start(&["wal_level=logical"]).unwrap();
+    let (source, copy) = (server.new_database(), server.new_database());
+    let version =
+        |database| server.run(database, "SELECT value FROM tenure.meta WHERE name = 'version'");
+    server.run(&source, "CREATE PUBLICATION app FOR ALL TABLES");
+    let opened = tenure_store::open(&url(&server, server.port, &source, "")).await;
+    let Err(OpenError::Unfit { why, .. }) = opened else { panic!("{:?}", opened.err()) };
+    assert!(why.contains("publication app"), "{why}");
+    assert_eq!(server.run(&source, "SELECT to_regnamespace('tenure')").trim(), "");
+
+    for database in [&source, &copy] {
+        drop(open(&server, server.port, database, "?tables=1").await);
+    }
+    server.run(&source, "SELECT pg_create_logical_replication_slot('app', 'pgoutput')");
+    let address = format!("postgres://{}@127.0.0.1:{}/{source}", server.login(), server.port);
+    let subscribe = format!(
+        "CREATE SUBSCRIPTION app CONNECTION '{address}' PUBLICATION app WITH (create_slot = false, copy_data = false)"
+    );
+    server.run(&copy, &subscribe);
+    let store = open(&server, server.port, &source, "").await;
+    let replicate = async |name| {
+        create(&*store, name).await;
+        let select = format!("SELECT 1 FROM tenure.kv WHERE key = '{name}'");
+        wait_until(async || server.run(&copy, &select).trim() == "1").await;
+    };
+    store.upgrade_layout().await.unwrap_err();
+    replicate("before").await;
+
+    // The steps of the manual.
+    server.run(&copy, "ALTER TABLE tenure.change ADD written_at timestamptz");
+    open(&server, server.port, &source, "?tables=2").await.upgrade_layout().await.unwrap();
+    replicate("after").await;
+    assert_eq!(version(&copy).trim(), "2");
+    store.upgrade_layout().await.unwrap();
+}
+
+#[tokio::test]
+async fn new_tables_need_no_upgrade() {
+    let database = sql::new_database_with_tables(&*SERVER).await;
+    SERVER.run(&database, "SELECT written_at FROM tenure.change");
+}
+
+#[tokio::test]
+async fn options_of_libpq_reach_the_server() {
+    let (port, password) = (SERVER.port, &SERVER.password);
+    let url = format!(
+        "postgresql:///postgres?host=127.0.0.1&port={port}&user=tenure&password={password}\
+         &application_name=a&options=-c%20search_path%3Db"
+    );
+    let mut connection = tenure_store::connect_to_postgres(&url.parse().unwrap()).await.unwrap();
+    let select = "SELECT current_setting('application_name') || current_setting('search_path')";
+    let settings: String = sqlx::query_scalar(select).fetch_one(&mut connection).await.unwrap();
+    assert_eq!(settings, "ab");
 }

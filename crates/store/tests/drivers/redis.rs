@@ -248,6 +248,12 @@ async fn tls_certificates_are_verified() {
     let store = open(&format!("redis://127.0.0.1:{port}/?{}", ours.options())).await;
     create(&*store, "k").await;
     assert_eq!(text(&*store, "k").await, "first");
+    let files = format!("ssl_ca_certs={file}&ssl_certfile={file}&ssl_keyfile={key_file}");
+    let url = format!("rediss://127.0.0.1:{port}?{files}");
+    assert_eq!(text(&*open(&url).await, "k").await, "first");
+    let clients = tenure_store::redis_clients(&url.parse().unwrap()).unwrap();
+    crate::operations::eventually(async || clients[0].get_multiplexed_async_connection().await)
+        .await;
     let strange = Certificate::new();
     for options in ["tls=on", &strange.options(), ""] {
         let url = format!("redis://127.0.0.1:{port}/?timeout=2&{options}");

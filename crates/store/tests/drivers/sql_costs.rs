@@ -76,7 +76,7 @@ async fn a_mariadb_batch_skips_a_locked_row() {
 #[tokio::test]
 async fn a_batch_loses_to_an_earlier_program_that_creates_the_key_meanwhile() {
     let database = POSTGRES.new_database();
-    let store = open(&*POSTGRES, POSTGRES.port, &database, "?timeout=60").await;
+    let store = open(&*POSTGRES, POSTGRES.port, &database, "?timeout=60&tables=1").await;
     let writes = [next_write(&*store, "locks/a").await, next_write(&*store, "locks/b").await];
     let mut earlier = postgres_session(&database).await;
     earlier.execute("BEGIN; SELECT tenure.write_if('locks/a', 15, 'first', 0)").await.unwrap();
@@ -152,7 +152,7 @@ async fn short_programs_trim() {
 #[tokio::test]
 async fn values_are_stored_once_and_survive_trimming() {
     let database = POSTGRES.new_database();
-    let store = open(&*POSTGRES, POSTGRES.port, &database, "").await;
+    let store = open(&*POSTGRES, POSTGRES.port, &database, "?tables=1").await;
     // All keys are in the partition of `locks/a`. Its reference is the byte 255.
     let rows = [
         ("locks/!", vec![255]),
@@ -189,7 +189,7 @@ async fn values_are_stored_once_and_survive_trimming() {
 #[tokio::test]
 async fn earlier_programs_neither_write_nor_trim_upgraded_tables() {
     let database = POSTGRES.new_database();
-    let store = open(&*POSTGRES, POSTGRES.port, &database, "").await;
+    let store = open(&*POSTGRES, POSTGRES.port, &database, "?tables=1").await;
     let works = |n: u8| {
         [
             format!("SELECT tenure.write_if('k{n}', 0, 'v', 0)"),
@@ -207,7 +207,8 @@ async fn earlier_programs_neither_write_nor_trim_upgraded_tables() {
 
 #[tokio::test]
 async fn a_user_who_does_not_own_the_tables_keeps_their_version() {
-    let database = new_database_with_tables(&*POSTGRES).await;
+    let database = POSTGRES.new_database();
+    drop(open(&*POSTGRES, POSTGRES.port, &database, "?tables=1").await);
     let grant = "CREATE ROLE guest LOGIN PASSWORD 'p'; GRANT USAGE ON SCHEMA tenure TO guest; \
                  GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA tenure TO guest";
     POSTGRES.run(&database, grant);

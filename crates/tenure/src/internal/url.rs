@@ -61,7 +61,7 @@ pub(crate) fn parse(url: &str) -> Result<Target, BadUrl> {
     let bad = |why: &str| BadUrl { url: redacted(url), why: why.into() };
     let url = &with_small_scheme(url);
     let Some((scheme, rest)) = url.split_once(':') else { return Err(bad(&schemes())) };
-    match scheme {
+    match tenure_store::driver_of_scheme(scheme) {
         "memory" => {
             let (path, prefix) = split_query(rest).map_err(|why| bad(&why))?;
             if !path.is_empty() {
@@ -81,10 +81,7 @@ pub(crate) fn parse(url: &str) -> Result<Target, BadUrl> {
         "http" | "https" => servers(url).map_err(|why| bad(&why)),
         other => match DATABASES.iter().copied().find(|driver| *driver == other) {
             Some(driver) => database(driver, url).map_err(|why| bad(&why)),
-            None => match tenure_store::url_for_scheme(other) {
-                Some(example) => Err(bad(&format!("use `{example}`"))),
-                None => Err(bad(&schemes())),
-            },
+            None => Err(bad(&schemes())),
         },
     }
 }
@@ -227,10 +224,10 @@ pub(crate) fn encode(text: &str) -> String {
 /// anywhere.
 pub(crate) fn redacted(url: &str) -> String {
     let (base, query) = url.split_once('?').unwrap_or((url, "prefix"));
-    if !url.contains('@') && query.split('&').all(is_prefix) {
+    if !url.contains('@') && !base.contains('=') && query.split('&').all(is_prefix) {
         return url.to_owned();
     }
-    match base.split_once(':') {
+    match base.split_once(':').filter(|(scheme, _)| !scheme.contains('=')) {
         Some((scheme, _)) => format!("{scheme}:…"),
         None => "…".to_owned(),
     }
@@ -313,6 +310,7 @@ mod tests {
     fn other_parameters_of_a_database_url_are_left_to_its_driver() {
         for (url, inner, prefix) in [
             ("etcd://a,b:1/x", "etcd://a,b:1/x", ""),
+            ("rediss://a?prefix=x", "rediss://a", "x"),
             ("etcd://a?prefix=staging/", "etcd://a", "staging/"),
             ("redis://a?cluster=1&prefix=x%2F&tls=1", "redis://a?cluster=1&tls=1", "x/"),
             ("sqlite:/var/lib/x.db?prefix=y", "sqlite:/var/lib/x.db", "y"),
@@ -345,6 +343,7 @@ mod tests {
             "redis://host?sentinel_password=secret&prefix=x",
             "redis://me:secret@host?sentinel_password=a@secret",
             "me@secret",
+            "password=secret host=::1",
         ] {
             let shown = redacted(url);
             assert!(!shown.contains("secret") && !shown.contains("cret"), "{shown}");

@@ -27,7 +27,8 @@ pub(super) async fn connect(url: &StoreUrl, timeout: Duration) -> Result<Session
     let mut builder = SessionBuilder::new()
         .known_nodes(url.addresses(PORT))
         .default_execution_profile_handle(profile(timeout).into_handle())
-        .connection_timeout(timeout)
+        // A lost node delays the start twice: as a host of the URL, and as a member of the cluster.
+        .connection_timeout(timeout / 3)
         .hostname_resolution_timeout(Some(timeout))
         .metadata_request_clientside_timeout(timeout)
         .pool_size(PoolSize::PerHost(CONNECTIONS_MAX))

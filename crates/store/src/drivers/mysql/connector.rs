@@ -1,4 +1,4 @@
-//! Connects to the first writable host.
+//! Connects to a writable host.
 
 use std::time::Duration;
 
@@ -8,9 +8,10 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Executor, query_as};
 
 use super::{role, statements};
 use crate::drivers::sql::{
-    Connect, ConnectError, Encryption, Host, Hosts, LowMarks, apply_settings,
+    Connect, ConnectError, Host, HostSettings, Hosts, LowMarks, apply_settings, connect_for_guard,
 };
-use crate::url::{BadUrl, StoreUrl};
+use crate::encryption::Encryption;
+use crate::url::StoreUrl;
 
 const PORT: u16 = 3306;
 
@@ -20,31 +21,44 @@ pub(super) struct MySqlHost(MySqlConnectOptions);
 /// The hosts of the URL.
 pub(super) type MySqlHosts = Hosts<MySqlHost>;
 
-impl MySqlHosts {
-    pub(super) fn of(url: &StoreUrl, timeout: Duration) -> Result<Self, BadUrl> {
-        let example = "mysql://user:password@host:3306/database";
-        Hosts::from_url(url, example, timeout, |settings| {
-            let mode = match settings.encryption {
-                Encryption::Verified => MySqlSslMode::VerifyIdentity,
-                Encryption::Preferred => MySqlSslMode::Preferred,
-                Encryption::Disabled => MySqlSslMode::Disabled,
-            };
-            let port = settings.port.unwrap_or(PORT);
-            let options = MySqlConnectOptions::new().port(port).ssl_mode(mode);
-            MySqlHost(apply_settings!(options, settings, ssl_ca_from_pem))
-        })
-    }
+/// Connects to a writable host of a URL, without the driver's settings and time limit.
+pub async fn connect_to_mysql(url: &StoreUrl) -> sqlx::Result<MySqlConnection> {
+    connect_for_guard::<MySqlHost>(url).await
 }
 
 #[async_trait]
 impl Host for MySqlHost {
     type Connection = MySqlConnection;
 
+    fn new(_: &StoreUrl, settings: &HostSettings<'_>) -> Self {
+        let mode = match settings.encryption {
+            Encryption::Verified => MySqlSslMode::VerifyIdentity,
+            Encryption::VerifiedAuthority => MySqlSslMode::VerifyCa,
+            Encryption::Required => MySqlSslMode::Required,
+            Encryption::Preferred => MySqlSslMode::Preferred,
+            Encryption::Disabled => MySqlSslMode::Disabled,
+        };
+        let options = MySqlConnectOptions::new().port(settings.port.unwrap_or(PORT)).ssl_mode(mode);
+        MySqlHost(apply_settings!(options, settings, ssl_ca_from_pem))
+    }
+
+    async fn log_in(&self) -> Result<MySqlConnection, sqlx::Error> {
+        self.0.connect().await
+    }
+
+    async fn check_role(&self, connection: &mut MySqlConnection) -> Result<(), ConnectError> {
+        if role::is_writable(&role::role_of(connection).await?) {
+            return Ok(());
+        }
+        let why = format!("{} is read-only: name the primary", self.0.get_host());
+        Err(ConnectError::Unsuitable(why))
+    }
+
     /// READ COMMITTED: conditions are compared with committed data, not with a snapshot from the start of the
     /// transaction. The time limit for locks is shorter than that for responses, so that a write that waits for a lock
     /// certainly fails.
     async fn connect(&self, timeout: Duration) -> Result<MySqlConnection, ConnectError> {
-        let mut connection = self.0.connect().await?;
+        let mut connection = self.log_in().await?;
         connection.execute("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
         let lock_wait = (timeout / 4).as_secs().max(1);
         let settings =
@@ -54,10 +68,7 @@ impl Host for MySqlHost {
             // Reads wait for writes that were committed on other nodes.
             connection.execute("SET SESSION wsrep_sync_wait = 1").await?;
         }
-        if !role::is_writable(&role::role_of(&mut connection).await?) {
-            let why = format!("{} is read-only: name the primary", self.0.get_host());
-            return Err(ConnectError::Unsuitable(why));
-        }
+        self.check_role(&mut connection).await?;
         Ok(connection)
     }
 

@@ -16,8 +16,8 @@ use crate::url::StoreUrl;
 pub(super) async fn open(url: &StoreUrl) -> Result<MySql, OpenError> {
     let options = SqlOptions::of(url, MySql::PARTITIONS)?;
     let hosts = MySqlHosts::of(url, options.timeout)?;
+    let mut connection = hosts.connect().await.map_err(|error| open_error(url, error))?;
     let prepared = timeout(options.timeout, async {
-        let mut connection = hosts.connect().await.map_err(|error| open_error(url, error))?;
         let settings = MySqlSettings::read(&mut connection).await;
         let settings = settings.map_err(|error| failed(url, &error))?;
         if let Some(why) = settings.unsupported() {

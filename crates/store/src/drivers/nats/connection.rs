@@ -368,6 +368,10 @@ async fn connect_options(url: &StoreUrl, timeout: Duration) -> Result<ConnectOpt
         let password = url.password.clone().unwrap_or_default();
         connecting = connecting.user_and_password(user.clone(), password);
     }
+    if let Some(token) = url.token() {
+        // A server has either users or a token, and ignores the other.
+        connecting = connecting.token(token.into());
+    }
     if let Some(file) = url.option("credentials") {
         let read = connecting.credentials_file(file).await;
         let why = |error| format!("names the file `{file}`: {error}");

@@ -1,79 +1,127 @@
 //! Connects to the primary among several hosts.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures::future::try_join;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row, raw_sql};
 
-use super::{login, statements, warnings};
+use super::{login, pooler, statements, warnings};
 use crate::drivers::sql::{
-    Connect, ConnectError, Encryption, Host, Hosts, LowMarks, apply_settings,
+    Connect, ConnectError, Host, HostSettings, Hosts, LowMarks, apply_settings, connect_for_guard,
 };
-use crate::url::{BadUrl, StoreUrl};
+use crate::encryption::Encryption;
+use crate::url::StoreUrl;
 
 const PORT: u16 = 5432;
 
 /// One server, which must be the primary.
 #[derive(Clone)]
-pub(super) struct PgHost(pub(super) PgConnectOptions);
+pub(super) struct PgHost {
+    pub(super) options: PgConnectOptions,
+    /// Set when it is known that each connection has its own session.
+    has_own_sessions: Arc<AtomicBool>,
+}
 
 /// The hosts of the URL.
 pub(super) type PgHosts = Hosts<PgHost>;
 
-impl PgHosts {
-    pub(super) fn of(url: &StoreUrl, timeout: Duration) -> Result<Self, BadUrl> {
-        let example = "postgres://user:password@host:5432/database";
-        Hosts::from_url(url, example, timeout, |settings| {
-            let mode = match settings.encryption {
-                Encryption::Verified => PgSslMode::VerifyFull,
-                Encryption::Preferred => PgSslMode::Prefer,
-                Encryption::Disabled => PgSslMode::Disable,
-            };
-            let options = PgConnectOptions::new_without_pgpass()
-                .port(settings.port.unwrap_or(PORT))
-                .application_name("tenure")
-                .ssl_mode(mode)
-                // PgBouncer rejects this startup parameter. It affects only the text format of numbers.
-                .extra_float_digits(None);
-            PgHost(apply_settings!(options, settings, ssl_root_cert_from_pem))
-        })
+/// Connects to the primary among the hosts of a URL, without the driver's settings and time limit.
+pub async fn connect_to_postgres(url: &StoreUrl) -> sqlx::Result<PgConnection> {
+    connect_for_guard::<PgHost>(url).await
+}
+
+/// The client library reads the password file, and takes `options` unchanged, only when it parses a URL.
+fn library_options(url: &StoreUrl, settings: &HostSettings<'_>) -> PgConnectOptions {
+    let mut text = format!("postgres://?port={}", settings.port.unwrap_or(PORT));
+    for (name, value) in [
+        // The password file has this name for a Unix socket.
+        ("host", Some(if settings.host.starts_with('/') { "localhost" } else { settings.host })),
+        ("user", Some(settings.user)),
+        ("password", settings.password),
+        ("dbname", Some(settings.database)),
+        ("options", url.option("options")),
+    ] {
+        let encoded = value.map(|value| utf8_percent_encode(value, NON_ALPHANUMERIC));
+        text.extend(encoded.map(|value| format!("&{name}={value}")));
     }
+    text.parse().expect("these options can have any value")
 }
 
 #[async_trait]
 impl Host for PgHost {
     type Connection = PgConnection;
 
-    /// The server's time limits are shorter than ours: a statement that takes too long certainly fails, and is not
-    /// executed after the client has given up.
-    async fn connect(&self, timeout: Duration) -> Result<PgConnection, ConnectError> {
-        let mut connection = login::log_in(self.0.clone()).await?;
-        let settings = format!(
-            "SET statement_timeout = {}; SET lock_timeout = {}; \
-             SET default_transaction_isolation = 'read committed'; SET client_min_messages = warning",
-            (timeout * 4 / 5).as_millis(),
-            (timeout / 4).as_millis(),
-        );
-        connection.execute(raw_sql(AssertSqlSafe(settings))).await?;
+    fn new(url: &StoreUrl, settings: &HostSettings<'_>) -> Self {
+        let mode = match settings.encryption {
+            Encryption::Verified => PgSslMode::VerifyFull,
+            Encryption::VerifiedAuthority => PgSslMode::VerifyCa,
+            Encryption::Required => PgSslMode::Require,
+            Encryption::Preferred => PgSslMode::Prefer,
+            Encryption::Disabled => PgSslMode::Disable,
+        };
+        let mut options = library_options(url, settings)
+            .application_name(url.option("application_name").unwrap_or("tenure"))
+            .ssl_mode(mode)
+            // PgBouncer rejects this startup parameter. It affects only the text format of numbers.
+            .extra_float_digits(None);
+        if std::env::var("PGSSLROOTCERT").is_ok_and(|file| file == "system") {
+            // The client library would look for a file of that name.
+            options = options.ssl_root_cert_from_pem(Vec::new());
+        }
+        let options = apply_settings!(options, settings, ssl_root_cert_from_pem);
+        PgHost { options, has_own_sessions: Arc::default() }
+    }
+
+    async fn log_in(&self) -> Result<PgConnection, sqlx::Error> {
+        login::log_in(self.options.clone()).await
+    }
+
+    async fn check_role(&self, connection: &mut PgConnection) -> Result<(), ConnectError> {
         // Not a prepared statement: a pooler that shares sessions would confuse it with that of another client.
-        let role = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only'), \
-                    current_setting('synchronous_standby_names') <> ''";
+        let role = "SELECT pg_is_in_recovery(), current_setting('transaction_read_only')";
         let role = connection.fetch_one(raw_sql(role)).await?;
         let (is_replica, read_only): (bool, String) = (role.try_get(0)?, role.try_get(1)?);
         if is_replica {
-            let why = format!("{} is a replica: name the primary", self.0.get_host());
+            let why = format!("{} is a replica: name the primary", self.options.get_host());
             return Err(ConnectError::Unsuitable(why));
         }
         if read_only == "on" {
             let why = format!(
                 "{} accepts no writes: default_transaction_read_only is on for the server or this \
                 user",
-                self.0.get_host()
+                self.options.get_host()
             );
             return Err(ConnectError::Unsuitable(why));
         }
-        let has_standbys: bool = role.try_get(2)?;
+        Ok(())
+    }
+
+    /// The server's time limits are shorter than ours: a statement that takes too long certainly fails, and is not
+    /// executed after the client has given up.
+    async fn connect(&self, timeout: Duration) -> Result<PgConnection, ConnectError> {
+        let mut connection = if self.has_own_sessions.load(Ordering::Relaxed) {
+            self.log_in().await?
+        } else {
+            let (mut one, two) = try_join(self.log_in(), self.log_in()).await?;
+            pooler::check(&mut one, two).await?;
+            self.has_own_sessions.store(true, Ordering::Relaxed);
+            one
+        };
+        self.check_role(&mut connection).await?;
+        let settings = format!(
+            "SET statement_timeout = {}; SET lock_timeout = {}; \
+             SET default_transaction_isolation = 'read committed'; SET client_min_messages = warning; \
+             SELECT current_setting('synchronous_standby_names') <> ''",
+            (timeout * 4 / 5).as_millis(),
+            (timeout / 4).as_millis(),
+        );
+        let has_standbys: bool =
+            connection.fetch_one(raw_sql(AssertSqlSafe(settings))).await?.try_get(0)?;
         if has_standbys {
             warnings::require();
         }

@@ -10,6 +10,8 @@
 use sqlx::postgres::PgConnection;
 use sqlx::{Executor, raw_sql};
 
+use crate::url::{BadUrl, StoreUrl};
+
 /// The version of tables with references.
 pub(super) const REFERENCES_VERSION: &str = "2";
 
@@ -61,7 +63,44 @@ DO $$ BEGIN
   END IF;
 END $$";
 
+/// Logical replication copies no `CREATE` or `ALTER`. A subscriber that lacks a table or column stops, for all of its tables.
+const CHECK_PUBLICATIONS: &str = "
+DO $$ DECLARE publication name; BEGIN
+  SELECT pubname INTO publication FROM pg_publication_tables WHERE schemaname = 'tenure' AND tablename = 'change';
+  IF FOUND AND EXISTS (SELECT FROM tenure.meta WHERE name = 'version' AND value = '1') THEN
+    RAISE 'creating or upgrading the tables would stop the subscribers of the publication %', publication
+      USING ERRCODE = '42000', HINT = 'use a database without it, or change the subscribers, too, and add tables=2 to the URL';
+  END IF;
+END $$";
+
+/// The URL option `tables`: the version of new tables. With it, the operator takes care of subscribers.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum TablesOption {
+    Absent,
+    Version1,
+    Version2,
+}
+
+impl TablesOption {
+    pub(super) fn of(url: &StoreUrl) -> Result<Self, BadUrl> {
+        match url.option("tables") {
+            None => Ok(Self::Absent),
+            Some("1") => Ok(Self::Version1),
+            Some(REFERENCES_VERSION) => Ok(Self::Version2),
+            Some(_) => {
+                Err(BadUrl::Part { part: "the option `tables`", why: "must be 1 or 2".into() })
+            }
+        }
+    }
+}
+
 /// Raises tables of version 1 to version 2, if the user owns them. No row is rewritten.
-pub(super) async fn upgrade(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+pub(super) async fn upgrade(
+    connection: &mut PgConnection,
+    option: TablesOption,
+) -> Result<(), sqlx::Error> {
+    if option != TablesOption::Version2 {
+        connection.execute(raw_sql(CHECK_PUBLICATIONS)).await?;
+    }
     connection.execute(raw_sql(UPGRADE)).await.map(drop)
 }

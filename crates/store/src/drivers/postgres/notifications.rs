@@ -13,7 +13,6 @@ use sqlx::{Executor, query_scalar};
 use tokio::sync::{Notify, broadcast, watch};
 use tokio::time::timeout;
 
-use super::connector::PgHost;
 use super::{CHANGES, MESSAGES, Postgres, query, statements};
 use crate::drivers::options::jittered;
 use crate::drivers::sql::{QueryError, Shared, hex};
@@ -146,10 +145,8 @@ impl Drop for ListeningGuard<'_> {
 /// Listens for notifications, and reconnects.
 pub(super) async fn run_listener(shared: &Shared<Postgres>) {
     loop {
-        for PgHost(host) in shared.tables.hosts.as_slice() {
-            // Writes report the same errors. Here the connection is only retried.
-            let _ = listen_to(shared, host).await;
-        }
+        // The checks of the counters find the next primary, and report the same errors.
+        let _ = listen_to(shared, &shared.tables.hosts.current().options).await;
         tokio::time::sleep(jittered(RETRY_DELAY)).await;
     }
 }

@@ -7,8 +7,9 @@ use sqlx::{Connection, Executor, query, query_scalar, raw_sql};
 use tokio::time::timeout;
 
 use super::connector::{PgConnector, PgHosts};
-use super::layout::REFERENCES_VERSION;
+use super::layout::{self, REFERENCES_VERSION, TablesOption};
 use super::notifications::{NotificationListener, Notifier};
+use super::pooler::SHARED_SESSION;
 use super::settings::PgSettings;
 use super::standby::Confirmations;
 use super::{Postgres, statements};
@@ -20,22 +21,19 @@ use crate::url::StoreUrl;
 
 /// The advisory lock that is held while the tables are created. Any number that no other program uses.
 const SETUP_LOCK: i64 = 0x7465_6e75_7265;
-/// The remedy for [`check_own_session`].
-const SHARED_SESSION: &str = "a connection pooler shares one session among several clients: set \
-    `pool_mode = session` in PgBouncer for this database, or connect to PostgreSQL directly";
 
 pub(super) async fn open(url: &StoreUrl) -> Result<Postgres, OpenError> {
     let options = SqlOptions::of(url, Postgres::PARTITIONS)?;
+    let tables = TablesOption::of(url)?;
     let hosts = PgHosts::of(url, options.timeout)?;
+    let mut connection = hosts.connect().await.map_err(|error| open_error(url, error))?;
     let prepared = timeout(options.timeout, async {
-        let mut connection = hosts.connect().await.map_err(|error| open_error(url, error))?;
-        check_own_session(url, &hosts, &mut connection).await?;
         let settings = PgSettings::read(&mut connection).await;
         let settings = settings.map_err(|error| failed(url, error))?;
         if let Some(why) = settings.unsupported() {
             return Err(sql::unfit(url, why));
         }
-        let id = prepare(url, &mut connection).await?;
+        let id = prepare(url, &mut connection, tables).await?;
         // The connection is not needed any more, so errors do not matter.
         let _ = connection.close().await;
         Ok::<_, OpenError>((settings.survives(), settings.warnings(url.hosts.len()), id))
@@ -54,6 +52,7 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Postgres, OpenError> {
     Ok(Postgres {
         id,
         options,
+        tables,
         pool,
         low_marks,
         confirmations: Confirmations::new(Postgres::PARTITIONS),
@@ -83,7 +82,7 @@ fn failed(url: &StoreUrl, error: sqlx::Error) -> OpenError {
         Some("42P05" | "26000") => {
             OpenError::Unfit { url, why: format!("{why}: {SHARED_SESSION}") }
         }
-        // Missing database, missing permission, or other objects with our names.
+        // Missing database, missing permission, a publication, or other objects with our names.
         Some(code) if code.starts_with("3D") || code.starts_with("42") => {
             OpenError::Unfit { url, why }
         }
@@ -91,38 +90,19 @@ fn failed(url: &StoreUrl, error: sqlx::Error) -> OpenError {
     }
 }
 
-/// Rejects poolers that share a server session between clients: settings would affect other clients, and
-/// notifications would be lost.
-async fn check_own_session(
-    url: &StoreUrl,
-    hosts: &PgHosts,
-    one: &mut PgConnection,
-) -> Result<(), OpenError> {
-    let mut two = hosts.connect().await.map_err(|error| open_error(url, error))?;
-    let mut seen = [0; 4];
-    for (index, seen) in seen.iter_mut().enumerate() {
-        let connection = if index % 2 == 0 { &mut *one } else { &mut two };
-        *seen = statements::backend_pid(connection).await.map_err(|error| failed(url, error))?;
-    }
-    // The connection is not needed any more, so errors do not matter.
-    let _ = two.close().await;
-    if is_shared(seen) { Err(sql::unfit(url, SHARED_SESSION)) } else { Ok(()) }
-}
-
-/// Whether two connections, queried alternately, used the same session or changed it.
-fn is_shared([one, two, one_again, two_again]: [i32; 4]) -> bool {
-    one == two || one != one_again || two != two_again
-}
-
 /// Creates the tables if there are none, and returns their id.
-async fn prepare(url: &StoreUrl, connection: &mut PgConnection) -> Result<String, OpenError> {
+async fn prepare(
+    url: &StoreUrl,
+    connection: &mut PgConnection,
+    tables: TablesOption,
+) -> Result<String, OpenError> {
     let failed = |error| failed(url, error);
     if version(connection).await.map_err(failed)?.is_none() {
         let id = sql::new_id().map_err(|error| OpenError::Unavailable {
             url: url.to_string(),
             why: error.to_string(),
         })?;
-        create(connection, &id).await.map_err(failed)?;
+        create(connection, &id, tables).await.map_err(failed)?;
         let has_row_locks = query_scalar("SELECT to_regclass('tenure_engines') IS NOT NULL");
         if has_row_locks.fetch_one(&mut *connection).await.map_err(failed)? {
             sql::warn_beside_row_locks(url);
@@ -153,7 +133,11 @@ async fn version(connection: &mut PgConnection) -> Result<Option<String>, sqlx::
 /// Creates the tables in one transaction. An advisory lock serialises concurrent calls, and the second one finds the
 /// tables. It is taken before the transaction: PostgreSQL would otherwise still see the catalogue from before. The
 /// connection is closed after opening, which releases the lock in any case.
-async fn create(connection: &mut PgConnection, id: &str) -> Result<(), sqlx::Error> {
+async fn create(
+    connection: &mut PgConnection,
+    id: &str,
+    tables: TablesOption,
+) -> Result<(), sqlx::Error> {
     query("SELECT pg_advisory_lock($1)").bind(SETUP_LOCK).execute(&mut *connection).await?;
     let timeline = statements::timeline(connection).await?;
     let mut transaction = connection.begin().await?;
@@ -164,6 +148,9 @@ async fn create(connection: &mut PgConnection, id: &str) -> Result<(), sqlx::Err
             .bind(id)
             .execute(&mut *transaction)
             .await?;
+        if tables != TablesOption::Version1 {
+            layout::upgrade(&mut transaction, tables).await?;
+        }
         if let Some(timeline) = timeline {
             query("INSERT INTO tenure.meta VALUES ('timeline', $1)")
                 .bind(timeline)
@@ -173,17 +160,4 @@ async fn create(connection: &mut PgConnection, id: &str) -> Result<(), sqlx::Err
     }
     transaction.commit().await?;
     query("SELECT pg_advisory_unlock($1)").bind(SETUP_LOCK).execute(connection).await.map(drop)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_shared_session_is_detected() {
-        assert!(!is_shared([1, 2, 1, 2]));
-        assert!(is_shared([1, 1, 1, 1]));
-        assert!(is_shared([1, 2, 2, 1]));
-        assert!(is_shared([1, 2, 1, 3]));
-    }
 }

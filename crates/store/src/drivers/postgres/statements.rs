@@ -1,7 +1,7 @@
 //! The tables, and the statements other than writes.
 
 use sqlx::postgres::{PgConnection, PgDatabaseError, PgSeverity};
-use sqlx::{Executor, Row as _, query, query_as, query_scalar, raw_sql};
+use sqlx::{Executor, query, query_as, query_scalar, raw_sql};
 
 use super::CHANGES;
 use super::layout::{reference, value_of_row};
@@ -20,7 +20,7 @@ const TRIM_BYTES_MAX: i64 = 8 << 20;
 /// More writes than a standby can lag behind in one partition.
 const COUNTER_JUMP: i64 = 1 << 28;
 
-/// The tables and the write function. The schema may exist already, so that the user needs no permission to create
+/// The tables of version 1 and the write function. The schema may exist already, so that the user needs no permission to create
 /// one.
 ///
 /// Only earlier programs call the function. It locks the key's row before the counter, as all writes do.
@@ -61,11 +61,6 @@ BEGIN
   RETURN drawn;
 END $$;
 ";
-
-/// The process id of the server session behind a connection.
-pub(super) async fn backend_pid(connection: &mut PgConnection) -> Result<i32, sqlx::Error> {
-    connection.fetch_one(raw_sql("SELECT pg_backend_pid()")).await?.try_get(0)
-}
 
 /// The server's timeline, which changes when a standby takes over. `None` if a managed service hides it: its servers
 /// share one disk, so none lags behind.

@@ -49,15 +49,18 @@ pub(super) struct Login {
 }
 
 impl Login {
-    fn client(&self, address: &Address) -> Result<Client, RedisError> {
+    pub(super) fn client(
+        &self,
+        address: &Address,
+        protocol: ProtocolVersion,
+    ) -> Result<Client, RedisError> {
         let (host, port) = (address.host.clone(), address.port);
         let server_address = match self.tls {
             None => ConnectionAddr::Tcp(host, port),
             Some(_) => ConnectionAddr::TcpTls { host, port, insecure: false, tls_params: None },
         };
-        let mut login_settings = RedisConnectionInfo::default()
-            .set_protocol(ProtocolVersion::RESP3)
-            .set_db(self.database);
+        let mut login_settings =
+            RedisConnectionInfo::default().set_protocol(protocol).set_db(self.database);
         if let Some(user) = &self.user {
             login_settings = login_settings.set_username(user);
         }
@@ -92,7 +95,7 @@ impl Login {
                 on_push(info);
                 Ok::<(), ()>(())
             });
-        let client = self.client(address).map_err(failed)?;
+        let client = self.client(address, ProtocolVersion::RESP3).map_err(failed)?;
         client.get_multiplexed_async_connection_with_config(&config).await.map_err(failed)
     }
 }

@@ -46,7 +46,7 @@ impl SessionConfig {
 }
 
 impl Session {
-    /// Opens the first session.
+    /// Opens a session.
     pub(super) async fn open(
         url: &StoreUrl,
         timeout: Duration,
@@ -54,16 +54,7 @@ impl Session {
     ) -> Result<Self, Error> {
         let connector = connector(url, timeout, tls.as_ref())?;
         let cluster = url.addresses(PORT).join(",");
-        Self::begin(SessionConfig { connector, cluster, is_encrypted: tls.is_some() }, timeout)
-            .await
-    }
-
-    /// Opens another session with the same servers.
-    pub(super) async fn open_another(&self) -> Result<Self, Error> {
-        Self::begin(self.servers.clone(), self.timeout).await
-    }
-
-    async fn begin(servers: SessionConfig, timeout: Duration) -> Result<Self, Error> {
+        let servers = SessionConfig { connector, cluster, is_encrypted: tls.is_some() };
         let (sessions, requests) = (SingleFlight::new(), Semaphore::new(REQUESTS_MAX));
         let session = Session { servers, sessions, requests, timeout };
         let first = session.sessions.get(|| session.servers.clone().connect());

@@ -37,8 +37,9 @@ pub(crate) async fn open(url: &StoreUrl) -> Result<ZooKeeper, OpenError> {
     let acls = if url.user.is_some() { Acls::creator_all() } else { Acls::anyone_all() };
     // `srvr` is not available on encrypted connections.
     let to_ask = if tls.is_some() { Vec::new() } else { url.addresses(PORT) };
-    let session = connect(url, &to_ask, Session::open(url, timeout, tls)).await?;
-    let feed_session = connect(url, &to_ask, session.open_another()).await?;
+    // Both at once, because each can begin at a silent server.
+    let open = || connect(url, &to_ask, Session::open(url, timeout, tls.clone()));
+    let (session, feed_session) = futures::future::try_join(open(), open()).await?;
     let replies = server_versions::query_versions(&to_ask).await;
     if let Some(why) = server_versions::unsupported(&replies) {
         return Err(TreeError::Unfit(why).at(url));
