@@ -52,7 +52,7 @@ fn invitation_works_as_a_mail_or_a_chat_has_wrapped_it() {
     let script = "cat server.crt server.crt server.crt > three.crt; tenure keys add web --role lock --invite --ca three.crt > invitation";
     assert_eq!(run(server.program("sh").args(["-c", script])).code, 0);
     let log_in = |filter: &str| {
-        let script = format!("<invitation {filter} | XDG_CONFIG_HOME=$PWD tenure login -");
+        let script = format!("cat invitation | {filter} | XDG_CONFIG_HOME=$PWD tenure login -");
         run(server.program("sh").args(["-c", &script]))
     };
     for filter in [
