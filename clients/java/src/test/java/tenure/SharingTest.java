@@ -18,12 +18,14 @@ final class SharingTest extends Fixture {
 
     private Proxy proxy;
     private Tenure client;
+    /** Without a reference, a garbage collection causes a warning. */
+    private Grant first;
 
     @BeforeEach
     void connect() throws Exception {
         proxy = own(new Proxy(server));
         client = own(builder(proxy.url).build());
-        client.acquire("first");
+        first = client.acquire("first");
     }
 
     @Test
