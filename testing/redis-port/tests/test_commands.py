@@ -250,6 +250,7 @@ async def test_scan_goes_on_at_any_connection_while_keys_are_deleted(
     assert await client.call("SCAN 7") == REJECTED
 
 
+@pytest.mark.parametrize("storage", ["log"])
 async def test_page_of_a_scan_can_be_deleted(client: Client) -> None:
     assert await client.run(lua.ACQUIRE, " ".join(f"k{number}" for number in range(600)), "ann", 600_000) == 600
     cursor = None
