@@ -19,6 +19,7 @@ use crate::status::Health;
 
 /// How long a request is tried before its caller gets an error.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const READ_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often the queue positions of waiters without a session are extended.
 pub(crate) const GRACE_EXTENSION_INTERVAL: Duration = Duration::from_millis(3_300);
 /// The first token of a record is at least this many times the revision at which the record was created.
@@ -172,6 +173,20 @@ impl Context {
         let listed = self.scheduler.run(flows, self.store.list(prefix, page)).await;
         self.note_response(&listed);
         listed
+    }
+
+    /// Waits before a failed read is repeated, or returns the error for its caller.
+    pub(crate) async fn pause_after(
+        &self,
+        error: StoreError,
+        began: Moment,
+    ) -> Result<(), SubmitError> {
+        let is_final = is_overload(&error) || matches!(error, StoreError::Refused(_));
+        if is_final || self.now().since(began) >= REQUEST_TIMEOUT || self.health.is_stopping() {
+            return Err(read_error(error));
+        }
+        self.sleep(self.jitter(READ_RETRY_DELAY)).await;
+        Ok(())
     }
 
     /// Sends a write once, together with others that are ready.

@@ -13,8 +13,7 @@ use tenure_core::{
     Command, FormatVersion, FoundLock, GrantView, Holder, HolderWait, KeyName, KeyRecord, LockName,
     LockView, Occupancy, Page, ReachedLimit, Receipt, RowName, RowView, RowsPage, RowsView,
     ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId, SessionReceiver,
-    SessionView, Sort, Stats, SubmitError, TableName, TableView, TablesView, Token, Usage,
-    WallTime,
+    SessionView, Stats, SubmitError, TableName, TableView, TablesView, Token, Usage, WallTime,
 };
 use tenure_store::{Cursor, Store, StoreError, Topic};
 use tokio::sync::watch;
@@ -135,15 +134,7 @@ impl Database {
         Box::pin(async move { self.coordinator.locks.lock_view(&flows, name).await })
     }
 
-    /// Whether a lock is available, or what is in the way. Remaining times are upper bounds.
-    pub fn occupancy<'a>(
-        &'a self,
-        name: &'a LockName,
-    ) -> BoxFuture<'a, Result<Occupancy, SubmitError>> {
-        Box::pin(self.coordinator.locks.occupancy(name))
-    }
-
-    /// Like [`Self::occupancy`], for several locks.
+    /// Whether each lock is available, or what is in the way. Remaining times are upper bounds.
     pub fn occupancies<'a>(
         &'a self,
         names: &'a [LockName],
@@ -160,7 +151,7 @@ impl Database {
         Box::pin(self.coordinator.locks.has_receipt(name, receipt))
     }
 
-    /// Like [`Self::occupancy`], as far as the lock was observed. The database is not asked.
+    /// Like [`Self::occupancies`], as far as the lock was observed. The database is not asked.
     pub fn observed_occupancy(&self, name: &LockName) -> Occupancy {
         self.coordinator.locks.observed_occupancy(name)
     }
@@ -198,14 +189,6 @@ impl Database {
         self.coordinator.locks.job_count()
     }
 
-    /// The `max` locks with the longest queues.
-    pub fn longest_queues(&self, max: usize) -> BoxFuture<'_, Result<Vec<LockView>, SubmitError>> {
-        Box::pin(async move {
-            let page = Page { waited: true, sort: Sort::Waiters, ..Page::by_name("", "", max) };
-            self.coordinator.lock_views(&page).await
-        })
-    }
-
     /// The next part of a search of the locks that were observed; see [`Machine::scan`](tenure_core::Machine::scan).
     pub fn scan(&self, prefix: &str, after: &str, search: Option<&Search>) -> ScanPart<FoundLock> {
         self.coordinator.locks.scan(prefix, after, search)
@@ -228,23 +211,15 @@ impl Database {
         Box::pin(self.coordinator.watcher.catch_up_on_locks())
     }
 
-    /// The locks of a live lease, by the lease's hash.
+    /// The locks of a live lease, by its hash. With the name of one, no other record is read to find it, and that name is
+    /// returned if the lease is unknown.
     pub fn names_of_lease<'a>(
         &'a self,
+        name: Option<&'a LockName>,
         hash: &'a [u8; 32],
     ) -> BoxFuture<'a, Result<Vec<LockName>, SubmitError>> {
         let flows = self.flows(Flow::READ);
-        Box::pin(async move { self.coordinator.names_of_lease(&flows, None, hash).await })
-    }
-
-    /// The same for a lease of the lock `name`. Reads no other record to find it, and returns `name` if it is unknown.
-    pub fn names_of_lease_at<'a>(
-        &'a self,
-        name: &'a LockName,
-        hash: &'a [u8; 32],
-    ) -> BoxFuture<'a, Result<Vec<LockName>, SubmitError>> {
-        let flows = self.flows(Flow::READ);
-        Box::pin(async move { self.coordinator.names_of_lease(&flows, Some(name), hash).await })
+        Box::pin(async move { self.coordinator.names_of_lease(&flows, name, hash).await })
     }
 
     /// A session, or `None` if it has ended.

@@ -28,7 +28,7 @@
 //!
 //! # Overload
 //!
-//! Each call of the database belongs to a *flow*: a class of work, an activity and an API key. The `scheduler` decides by flows
+//! Each call of the database belongs to a *flow*: a class of work, an activity and an API key. It is an argument of the call. The `scheduler` decides by flows
 //! which call runs next, and a worker fills its batch from all flows. Background work waits for its `maintenance_timers`.
 //!
 //! # Changes

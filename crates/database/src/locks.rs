@@ -1,8 +1,6 @@
 //! Locks: one record each, written by one worker at a time.
 
 pub(crate) mod cache;
-mod contention;
-mod request_worker;
 pub(crate) mod several;
 pub(crate) mod stored;
 mod views;
@@ -20,12 +18,12 @@ use tokio::sync::oneshot;
 use crate::context::Context;
 use crate::locks::cache::entry::{Disconnect, EntryState, LockEntry, PendingCommand};
 use crate::locks::cache::index::LockIndex;
-use crate::locks::request_worker::RequestWorker;
 use crate::locks::several::deadlock::PlannedStates;
 use crate::locks::several::nesting::Nesting;
 use crate::locks::several::step::MultiLockStep;
 use crate::locks::worker::outcome::Reply;
 use crate::locks::worker::pending::PENDING_MAX;
+use crate::locks::worker::request_worker::RequestWorker;
 use crate::options::Scope;
 use crate::scheduler::Flow;
 use crate::sessions::Sessions;

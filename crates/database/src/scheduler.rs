@@ -4,6 +4,7 @@
 mod batch_queue;
 mod batchable;
 mod batcher;
+pub(crate) mod delays;
 mod flow;
 mod queue;
 

@@ -7,7 +7,6 @@ mod index;
 mod keep_alive;
 mod lost_grants;
 pub(crate) mod record;
-pub(crate) mod rounds;
 mod sweep;
 mod views;
 
@@ -26,11 +25,11 @@ use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
 use crate::record::{Author, Authorship};
-use crate::scheduler::{Flow, Flows, is_overload};
+use crate::scheduler::delays::Round;
+use crate::scheduler::{Flow, Flows};
 use crate::sessions::entry::{SessionEntry, SessionValidity, unknown_session, unmatchable_secret};
 use crate::sessions::index::LiveSessions;
 use crate::sessions::record::{SessionRecord, hash_of, session_key};
-use crate::sessions::rounds::Rounds;
 use crate::timers::{TimerSubject, Timers};
 
 /// How long other coordinators wait before they release the locks of an ended session.
@@ -58,7 +57,8 @@ pub(crate) struct Sessions {
     timers: Arc<Timers>,
     entries: Mutex<BTreeMap<SessionId, Arc<SessionEntry>>>,
     pub(crate) live: Mutex<LiveSessions>,
-    rounds: Rounds,
+    round: Mutex<Round>,
+    round_filled: tokio::sync::Notify,
     /// Only without a server; the oldest first.
     ended: Mutex<VecDeque<SessionId>>,
     /// Each running sweep has a receiver.
@@ -72,7 +72,8 @@ impl Sessions {
             timers,
             entries: Mutex::default(),
             live: Mutex::default(),
-            rounds: Rounds::default(),
+            round: Mutex::default(),
+            round_filled: Default::default(),
             ended: Mutex::default(),
             sweeps: Default::default(),
         }
@@ -216,14 +217,7 @@ impl Sessions {
                     self.forget(id);
                     return Ok(None);
                 }
-                Err(error)
-                    if !is_overload(&error)
-                        && self.context.now().since(started_at) < REQUEST_TIMEOUT
-                        && !self.context.health.is_stopping() =>
-                {
-                    self.context.sleep(self.context.jitter(Duration::from_millis(50))).await;
-                }
-                Err(error) => return Err(read_error(error)),
+                Err(error) => self.context.pause_after(error, started_at).await?,
             }
         }
     }

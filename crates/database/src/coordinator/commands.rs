@@ -21,17 +21,17 @@ impl Coordinator {
         if self.context.health.is_outdated() {
             return Err(SubmitError::Unavailable(Unready::StoreRefused));
         }
+        let at_lock = |name: LockName, command| async move {
+            self.locks.submit_to_lock(&name, command).await
+        };
         let answer = match command {
             Command::Acquire(acquire) => return self.acquire(flows, acquire).await,
-            Command::Convert(_)
-            | Command::Recall(_)
-            | Command::EndDelay(_)
-            | Command::Job(_)
-            | Command::RenewByToken(_)
-            | Command::Resize(_) => {
-                let name = lock_of_command(&command).clone();
-                return self.locks.submit_to_lock(&name, command).await;
-            }
+            Command::Convert(ref it) => return at_lock(it.name.clone(), command).await,
+            Command::Recall(ref it) => return at_lock(it.name.clone(), command).await,
+            Command::EndDelay(ref it) => return at_lock(it.name.clone(), command).await,
+            Command::Job(ref it) => return at_lock(it.name.clone(), command).await,
+            Command::RenewByToken(ref it) => return at_lock(it.name.clone(), command).await,
+            Command::Resize(ref it) => return at_lock(it.name.clone(), command).await,
             Command::HandOver(hand_over) => self.hand_over(flows, *hand_over).await?,
             Command::Break(breaking) => self.break_grants(flows, *breaking).await?,
             Command::Renew(renew) => self.renew(flows, *renew).await?,
@@ -80,17 +80,5 @@ impl Coordinator {
             }
             _ => self.locks.acquire_several(*acquire).await,
         }
-    }
-}
-
-fn lock_of_command(command: &Command) -> &LockName {
-    match command {
-        Command::Convert(convert) => &convert.name,
-        Command::Recall(recall) => &recall.name,
-        Command::EndDelay(end) => &end.name,
-        Command::RenewByToken(renew) => &renew.name,
-        Command::Job(job) => &job.name,
-        Command::Resize(resize) => &resize.name,
-        _ => unreachable!("the caller passes commands for one lock only"),
     }
 }

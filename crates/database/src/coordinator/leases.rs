@@ -4,7 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tenure_core::marks::is_redis_lease;
 use tenure_core::{
@@ -43,10 +42,8 @@ impl Coordinator {
         // the shortest list is the latest.
         let mut lists = Vec::new();
         for name in &known {
-            if let Some(entry) = self.locks.decoded_entry(flows, name).await? {
-                let metadata = entry.state.lock().summary.metadata.clone();
-                lists.extend(metadata.lease_locks().get(&lease_key(hash)).cloned());
-            }
+            let metadata = self.locks.known_metadata(flows, name).await?;
+            lists.extend(metadata.lease_locks().get(&lease_key(hash)).cloned());
         }
         Ok(lists.into_iter().min_by_key(Vec::len).unwrap_or(known))
     }
@@ -157,9 +154,10 @@ impl Coordinator {
         lease: &[u8; 32],
     ) -> Result<BTreeMap<LockName, Time>, SubmitError> {
         let mut others = BTreeMap::new();
-        for other in self.names_of_lease(flows, Some(name), lease).await? {
-            if other != *name
-                && let Occupancy::Held(holder) = self.locks.occupancy(&other).await?
+        let mut names = self.names_of_lease(flows, Some(name), lease).await?;
+        names.retain(|other| other != name);
+        for (lock, other) in self.locks.occupancies(&names).await?.into_iter().zip(names) {
+            if let Occupancy::Held(holder) = lock
                 && (holder.hashed_lease == Some(*lease) || !is_redis_lease(lease))
             {
                 others.insert(other, holder.expires_at);
@@ -225,7 +223,9 @@ impl Coordinator {
             _ => OnRefusal::Continue,
         };
         let mut visit = self.locks.visit(&wanted, step, part, on_refusal).await?;
-        visit.merged.get_or_insert_with(|| Answer::Released(nothing_released()));
+        let (released, cancelled, depth, held_for, locks) = Default::default();
+        let nothing = Released { released, cancelled, depth, held_for, locks };
+        visit.merged.get_or_insert(Answer::Released(nothing));
         Ok(visit.answer(self.context.now()))
     }
 
@@ -316,9 +316,4 @@ fn with_named_first(mut names: Vec<LockName>, named: Option<&LockName>) -> Vec<L
         names.insert(0, named.clone());
     }
     names
-}
-
-fn nothing_released() -> Released {
-    let held_for = Duration::ZERO;
-    Released { released: false, cancelled: false, depth: 0, held_for, locks: vec![] }
 }

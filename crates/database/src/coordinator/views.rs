@@ -28,12 +28,8 @@ impl Coordinator {
         flows: &Flows,
         page: &RowsPage<'_>,
     ) -> Result<RowsView, SubmitError> {
-        match page.topic.filter(|topic| self.rows.is_rare(page.table, topic)) {
-            Some(topic) if self.update_row_index().await => {
-                self.rows.indexed_views(flows, page, topic).await
-            }
-            _ => self.rows.row_views(flows, page).await,
-        }
+        let is_rare = page.topic.is_some_and(|topic| self.rows.is_rare(page.table, topic));
+        self.rows.row_views(flows, page, is_rare && self.update_row_index().await).await
     }
 
     pub(crate) async fn table_view(
@@ -41,10 +37,8 @@ impl Coordinator {
         flows: &Flows,
         table: &TableName,
     ) -> Result<Option<TableView>, SubmitError> {
-        match self.rows.is_large(table) && self.update_row_index().await {
-            true => self.rows.observed_table_view(flows, table).await,
-            false => self.rows.table_view(flows, table).await,
-        }
+        let by_index = self.rows.is_large(table) && self.update_row_index().await;
+        self.rows.table_view(flows, table, by_index).await
     }
 
     /// Returns whether the index is current. A database that is full, or whose watch stalls, can still be listed.

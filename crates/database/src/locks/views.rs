@@ -178,29 +178,15 @@ impl Locks {
         Some(FoundLock { name: name.clone(), is_held, waiters })
     }
 
-    pub(crate) async fn occupancy(
-        self: &Arc<Self>,
-        name: &LockName,
-    ) -> Result<Occupancy, SubmitError> {
-        self.occupancy_in(Flow::of_redis_read(self.key_of_holder(name)), name).await
-    }
-
     /// All are read in one flow: a renewal of several locks fails if the read of a released one is refused.
     pub(crate) async fn occupancies(
         self: &Arc<Self>,
         names: &[LockName],
     ) -> Result<Vec<Occupancy>, SubmitError> {
         let flow = Flow::of_redis_read(names.iter().find_map(|name| self.key_of_holder(name)));
-        try_join_all(names.iter().map(|name| self.occupancy_in(flow.clone(), name))).await
-    }
-
-    async fn occupancy_in(
-        self: &Arc<Self>,
-        flow: Flow,
-        name: &LockName,
-    ) -> Result<Occupancy, SubmitError> {
-        let machine = self.current_machine(name, flow).await?;
-        Ok(machine.map_or(Occupancy::Available, |machine| machine.occupancy(name)))
+        let machines = names.iter().map(|name| self.current_machine(name, flow.clone()));
+        let machines = try_join_all(machines).await?.into_iter().map(Option::unwrap_or_default);
+        Ok(machines.zip(names).map(|(machine, name)| machine.occupancy(name)).collect())
     }
 
     pub(crate) async fn has_receipt(
@@ -309,11 +295,7 @@ impl Locks {
         // In a statement of its own: the loop must not hold the index, which comes after the mutexes that it takes.
         let names = self.index.lock().locks_of_session(view.id);
         for name in names {
-            let Some(machine) = self.known_entry(&name).and_then(|entry| self.machine_of(&entry))
-            else {
-                continue;
-            };
-            if let Some(here) = machine.session(view.id) {
+            if let Some(here) = self.observed_machine(&name).and_then(|it| it.session(view.id)) {
                 view.grants.extend(here.grants);
                 view.waits.extend(here.waits);
                 view.grant_count += here.grant_count;

@@ -8,8 +8,8 @@ mod input;
 pub(crate) mod outcome;
 pub(crate) mod pending;
 mod replies;
+pub(crate) mod request_worker;
 mod session_checks;
-mod streak;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +23,6 @@ use tenure_core::{
 };
 use tenure_runtime::Moment;
 
-use crate::answers::refused;
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
@@ -31,17 +30,16 @@ use crate::locks::cache::entry::{LockEntry, PendingCommand, WorkItems};
 use crate::locks::cache::snapshot::RecordSnapshot;
 use crate::locks::several::deadlock::PlannedRecords;
 use crate::locks::worker::decide::{BatchInput, BatchResult, acquire_of, decide};
-use crate::locks::worker::outcome::Reply;
 use crate::options::Scope;
 use crate::scheduler::Flows;
+use crate::scheduler::delays::Streak;
 use crate::sessions::SessionError;
 use crate::sessions::entry::SessionValidity;
 use session_checks::lacks_sessions;
-use streak::Streak;
 
 /// The first delay after a conflict.
 const BACKOFF_MIN: Duration = Duration::from_micros(500);
-pub(super) const BACKOFF_MAX: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_millis(50);
 
 /// Commands that are decided and written together.
 struct CommandBatch {
@@ -62,13 +60,10 @@ impl CommandBatch {
     /// Rejects new acquires because the record is full. Returns whether there were any.
     fn reject_acquires(&mut self) -> bool {
         let is_new = |pending: &mut PendingCommand| matches!(pending.command, Command::Acquire(_));
-        let newcomers: Vec<PendingCommand> = self.pending.extract_if(.., is_new).collect();
-        let any = !newcomers.is_empty();
-        for reply in newcomers.into_iter().filter_map(|pending| pending.reply) {
-            let limit = DeniedBy { limit: "queue", max: limits::RECORD_QUEUE_MAX as u64 };
-            drop(reply.send(Ok(Reply::done(refused(Refusal::Limit(limit))))));
-        }
-        any
+        let (limit, before) =
+            (DeniedBy { limit: "queue", max: limits::RECORD_QUEUE_MAX as u64 }, self.pending.len());
+        self.pending.extract_if(.., is_new).for_each(|it| it.refuse(Refusal::Limit(limit)));
+        self.pending.len() < before
     }
 
     /// Rejects commands that are so old that their clients have repeated them elsewhere: this process was suspended.
@@ -105,7 +100,7 @@ impl Locks {
     /// Works until there is nothing left to do.
     pub(crate) async fn run_worker(self: Arc<Self>, entry: Arc<LockEntry>) {
         let mut streak = Streak::new(self.context.now());
-        while let Some((flows, items)) = entry.take_work(self.context.now(), &self.context.health) {
+        while let Some((flows, items)) = entry.take_work(&self.context) {
             if self.context.health.is_stopping() {
                 let stopping = SubmitError::Unavailable(Unready::Stopping);
                 items.commands.into_iter().for_each(|mut pending| pending.fail(stopping));
@@ -146,7 +141,7 @@ impl Locks {
             let outcome = self.try_batch(flows, entry, &mut batch).await;
             // The write is settled, or cannot be any more.
             self.planned.lock().remove(&entry.name);
-            match outcome {
+            match outcome.unwrap_or_else(BatchOutcome::Failed) {
                 BatchOutcome::Decided { decision, at } => {
                     let grace_extended = batch.extend_grace;
                     self.send_replies(entry, batch, *decision, at);
@@ -189,13 +184,14 @@ impl Locks {
                 None => Ok(None),
             }
         }));
-        for (pending, checked) in pending.into_iter().zip(checked.await) {
+        for (mut pending, checked) in pending.into_iter().zip(checked.await) {
             match checked {
                 Ok(validity) => {
                     sessions.extend(validity.map(|validity| (validity.session.id, validity)));
                     known.push(pending);
                 }
-                Err(error) => reply_session_error(pending, error),
+                Err(SessionError::Submit(error)) => pending.fail(error),
+                Err(SessionError::Ended(end)) => pending.refuse(Refusal::SessionEnded(end)),
             }
         }
         (known, sessions)
@@ -206,17 +202,12 @@ impl Locks {
         flows: &Flows,
         entry: &Arc<LockEntry>,
         batch: &mut CommandBatch,
-    ) -> BatchOutcome {
+    ) -> Result<BatchOutcome, SubmitError> {
         let newest = batch.pending.iter().map(|pending| pending.received_at).max();
-        let snapshot = match self.snapshot(flows, entry, batch.fresh_from).await {
-            Ok(snapshot) => self.above_lost_writes(&entry.name, snapshot),
-            Err(error) => return BatchOutcome::Failed(error),
-        };
+        let snapshot = self.snapshot(flows, entry, batch.fresh_from).await?;
+        let snapshot = self.above_lost_writes(&entry.name, snapshot);
         let snapshot = RecordSnapshot { format: self.context.format(), ..snapshot };
-        let input = match self.batch_input(flows, entry, batch, &snapshot.content.state).await {
-            Ok(input) => input,
-            Err(error) => return BatchOutcome::Failed(error),
-        };
+        let input = self.batch_input(flows, entry, batch, &snapshot.content.state).await?;
         let renewed = renewed_sessions(&snapshot.content.state, &input);
         // The validity of grants counts from here, before the write begins.
         let at = self.context.now();
@@ -224,25 +215,21 @@ impl Locks {
         if !batch.checks_all_sessions && lacks_sessions(&snapshot.content.state, &input, &decision)
         {
             batch.checks_all_sessions = true;
-            return BatchOutcome::Read;
+            return Ok(BatchOutcome::Read);
         }
-        match self.reread_cycles(flows, &decision, newest).await {
-            Ok(false) => {}
-            Ok(true) => return BatchOutcome::Read,
-            Err(error) => return BatchOutcome::Failed(error),
+        if self.reread_cycles(flows, &decision, newest).await? {
+            return Ok(BatchOutcome::Read);
         }
         let reported = granted_sessions(&decision, &renewed);
-        match self.refresh_granted_sessions(reported, batch).await {
-            Ok(false) => {}
-            Ok(true) => return BatchOutcome::Read,
-            Err(error) => return BatchOutcome::Failed(error),
+        if self.refresh_granted_sessions(reported, batch).await? {
+            return Ok(BatchOutcome::Read);
         }
         let has_no_commands = batch.pending.is_empty() && batch.detaches.is_empty();
         if self.context.has(InjectedBug::TellsUnconfirmed)
             && has_no_commands
             && !decision.settled.is_empty()
         {
-            return BatchOutcome::Decided { decision: Box::new(decision), at };
+            return Ok(BatchOutcome::Decided { decision: Box::new(decision), at });
         }
         // Only a write proves that a read was not stale.
         let concerns_clients = !has_no_commands || !decision.settled.is_empty();
@@ -251,21 +238,18 @@ impl Locks {
             || needs_checkpoint
             || (concerns_clients && self.context.reads_may_be_stale)
         {
-            return self.commit(flows, entry, batch, &snapshot, decision, at).await;
+            return Ok(self.commit(flows, entry, batch, &snapshot, decision, at).await);
         }
         // A decision without a write is only as recent as the read that it is based on.
         let newest = newest.filter(|_| !self.context.has(InjectedBug::AnswersFromCache));
         if newest.is_some_and(|newest| snapshot.read_at < newest) {
-            return match self.snapshot(flows, entry, newest).await {
-                Ok(_) => BatchOutcome::Read,
-                Err(error) => BatchOutcome::Failed(error),
-            };
+            self.snapshot(flows, entry, newest).await?;
+            return Ok(BatchOutcome::Read);
         }
-        match self.confirm_decision(flows, entry, snapshot.expected, &decision).await {
-            Ok(true) => BatchOutcome::Decided { decision: Box::new(decision), at },
-            Ok(false) => BatchOutcome::Again,
-            Err(error) => BatchOutcome::Failed(error),
-        }
+        Ok(match self.confirm_decision(flows, entry, snapshot.expected, &decision).await? {
+            true => BatchOutcome::Decided { decision: Box::new(decision), at },
+            false => BatchOutcome::Again,
+        })
     }
 
     /// Before a grant of a session is reported, this coordinator needs a recent keep-alive of the session. Returns
@@ -297,7 +281,6 @@ impl Locks {
     ) -> BatchResult {
         let wall = self.context.wall();
         let apply = |input: &BatchInput| {
-            let is_busy = entry.state.lock().is_busy();
             let mut kept = entry.machine.lock();
             let mut machine = kept.take().unwrap_or_default();
             if input.commands.iter().any(can_create_job) {
@@ -305,7 +288,7 @@ impl Locks {
             }
             let decision = decide(&mut machine, snapshot, input, at, wall);
             let has_many = decision.content.state.tickets().len() > self.context.inline_tickets_max;
-            *kept = (is_busy || has_many).then_some(machine);
+            *kept = has_many.then_some(machine);
             decision
         };
         let decision = apply(input);
@@ -393,16 +376,5 @@ fn session_of_target(target: &Target) -> Option<SessionHandle> {
     match target {
         Target::Session(handle) => Some(*handle),
         Target::Lease(_) => None,
-    }
-}
-
-fn reply_session_error(pending: PendingCommand, why: SessionError) {
-    match (why, pending.reply) {
-        (_, None) => {}
-        (SessionError::Submit(error), Some(reply)) => drop(reply.send(Err(error))),
-        (SessionError::Ended(end), Some(reply)) => {
-            let refused = Answer::Refused(Box::new(Refusal::SessionEnded(end)));
-            drop(reply.send(Ok(Reply::done(refused))));
-        }
     }
 }

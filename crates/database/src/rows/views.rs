@@ -64,32 +64,17 @@ impl Rows {
         self.is_large(table) && rows * RARE_TOPIC_DIVISOR < self.index.count_in(table)
     }
 
+    /// With `by_index`, reads only the rows that were observed with the page's topic.
     pub(crate) async fn row_views(
         &self,
         flows: &Flows,
         page: &RowsPage<'_>,
+        by_index: bool,
     ) -> Result<RowsView, SubmitError> {
-        self.views_from(flows, RecordSource::List, page).await
-    }
-
-    /// Reads only the rows that were observed with this topic.
-    pub(crate) async fn indexed_views(
-        &self,
-        flows: &Flows,
-        page: &RowsPage<'_>,
-        topic: &Topic,
-    ) -> Result<RowsView, SubmitError> {
-        let (topic, limit) =
-            (TopicHash::of(page.table, topic), page.limit.clamp(1, INDEXED_ROWS_MAX));
-        self.views_from(flows, RecordSource::Index { topic, limit }, page).await
-    }
-
-    async fn views_from(
-        &self,
-        flows: &Flows,
-        source: RecordSource,
-        page: &RowsPage<'_>,
-    ) -> Result<RowsView, SubmitError> {
+        let source = page.topic.filter(|_| by_index).map_or(RecordSource::List, |topic| {
+            let limit = page.limit.clamp(1, INDEXED_ROWS_MAX);
+            RecordSource::Index { topic: TopicHash::of(page.table, topic), limit }
+        });
         let table_prefix = table_key(page.table);
         let prefix = Prefix::new(&format!("{}{}", table_prefix.as_str(), page.prefix));
         // No key is that long.
@@ -138,24 +123,16 @@ impl Rows {
         Ok(Some(row))
     }
 
-    /// A table that was created explicitly or has rows.
+    /// A table that was created explicitly or has rows. With `by_index`, it is read only if no row was observed.
     pub(crate) async fn table_view(
         &self,
         flows: &Flows,
         table: &TableName,
-    ) -> Result<Option<TableView>, SubmitError> {
-        self.count_rows(flows, table, usize::MAX).await
-    }
-
-    /// Counts the observed rows. The table is read only to learn whether it exists without any.
-    pub(crate) async fn observed_table_view(
-        &self,
-        flows: &Flows,
-        table: &TableName,
+        by_index: bool,
     ) -> Result<Option<TableView>, SubmitError> {
         match self.index.count_in(table) {
-            0 => self.table_view(flows, table).await,
-            rows => Ok(Some(TableView { table: table.clone(), rows })),
+            rows @ 1.. if by_index => Ok(Some(TableView { table: table.clone(), rows })),
+            _ => self.count_rows(flows, table, usize::MAX).await,
         }
     }
 
@@ -190,10 +167,8 @@ impl Rows {
     ) -> Result<TablesView, SubmitError> {
         let (mut view, mut last) = (TablesView::default(), after.cloned());
         while let Some(table) = self.table_after(flows, last.as_ref()).await? {
-            view.tables.extend(match self.context.scope {
-                Scope::All => self.observed_table_view(flows, &table).await?,
-                Scope::Own => self.table_view(flows, &table).await?,
-            });
+            view.tables
+                .extend(self.table_view(flows, &table, self.context.scope == Scope::All).await?);
             if view.tables.len() >= limit.min(limits::PAGE_MAX) {
                 view.next = Some(table);
                 break;

@@ -1,17 +1,12 @@
 //! Which requests form the next batch, and when. It reads no clock and wakes no task.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use tenure_runtime::Moment;
 use tenure_store::BATCH_BYTES_MAX;
 
+use crate::scheduler::delays::batch_delay;
 use crate::scheduler::flow::Flow;
-
-/// Longest wait for other requests. An older call may be stuck, and delays none.
-pub(super) const BATCH_DELAY_MAX: Duration = Duration::from_millis(20);
-/// Requests under way from which the next one waits. Two clients could only take turns, and never form a batch.
-const BUSY_REQUESTS: usize = 2;
 
 /// Identifies a request, and orders those that wait.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,7 +26,7 @@ struct RunningBatch {
     /// Of its first request.
     number: u64,
     requests: usize,
-    slow_at: Moment,
+    began: Moment,
 }
 
 impl MemberId {
@@ -65,8 +60,7 @@ impl<T> BatchQueue<T> {
     /// Until when a new request waits for the end of a running call. `None`: it does not wait.
     pub(super) fn busy_until(&self, now: Moment) -> Option<Moment> {
         let requests: usize = self.running.iter().map(|batch| batch.requests).sum();
-        let slow_at = self.running.last()?.slow_at;
-        (requests >= BUSY_REQUESTS && now < slow_at).then_some(slow_at)
+        batch_delay(requests, self.running.last()?.began, now)
     }
 
     /// Takes a request, then those of its flow, then all by priority. Takes none if another batch has the first.
@@ -84,8 +78,7 @@ impl<T> BatchQueue<T> {
             }
             batch.extend(self.waiting.remove(&id.clone()).map(|(_, request)| request));
         }
-        let (number, slow_at) = (first.number, now + BATCH_DELAY_MAX);
-        self.running.push(RunningBatch { number, requests: batch.len(), slow_at });
+        self.running.push(RunningBatch { number: first.number, requests: batch.len(), began: now });
         batch
     }
 

@@ -8,8 +8,9 @@ use tenure_runtime::Moment;
 use tenure_store::{BATCH_BYTES_MAX, Store, StoreError};
 use tokio::sync::{Notify, oneshot};
 
-use crate::scheduler::batch_queue::{BATCH_DELAY_MAX, BatchQueue, MemberId};
+use crate::scheduler::batch_queue::{BatchQueue, MemberId};
 use crate::scheduler::batchable::Batchable;
+use crate::scheduler::delays::BATCH_DELAY_MAX;
 use crate::scheduler::flow::{Activity, Flows};
 use crate::scheduler::{Call, CallSlot, Scheduler};
 

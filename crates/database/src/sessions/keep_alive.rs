@@ -9,6 +9,7 @@ use tenure_store::{Expected, Revision};
 use crate::conditional_write::WriteOutcome;
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
+use crate::scheduler::delays::Round;
 use crate::scheduler::{Activity, Flow, Flows};
 use crate::sessions::entry::{SessionEntry, SessionValidity, unmatchable_secret};
 use crate::sessions::record::SessionRecord;
@@ -19,6 +20,25 @@ const RECORD_CHANGED: SessionError =
     SessionError::Submit(SubmitError::Unavailable(Unready::Overloaded));
 
 impl Sessions {
+    /// Waits for the end of the current [`Round`], and returns its flow. `None`: this keep-alive joins none.
+    pub(crate) async fn wait_for_round(&self, handle: &SessionHandle) -> Option<Flow> {
+        let (now, members_max) = (self.context.now(), self.context.batch_writes_max());
+        let entry = self.known(handle.id).filter(|_| members_max > 1)?;
+        let idle_for = entry.state.lock().idle_for(now);
+        let (_, record) = entry.state.lock().row.clone()?;
+        if !Round::admits(record.ttl, idle_for, self.count()) || !record.has_secret(&handle.secret)
+        {
+            return None;
+        }
+        let filled = self.round_filled.notified();
+        let ends_at = self.round.lock().join(now, members_max)?;
+        if ends_at == now {
+            self.round_filled.notify_waiters();
+        }
+        self.context.runtime.until(ends_at, filled).await;
+        Some(Flow { activity: Activity::KeepAliveRound, ..self.keep_alive_flow(handle.id) })
+    }
+
     /// Extends a session by a keep-alive. Returns until when the client may consider it valid, and its TTL.
     pub(crate) async fn extend(
         &self,

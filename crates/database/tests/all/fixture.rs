@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use tenure_core::{
     Acquire, Answer, Caller, Claim, Command, Granted, KeyName, Lease, LeaseRecord, Life, LockName,
-    OpenSession, Queued, Refusal, Release, RequestId, RequestName, SessionHandle, SessionSecret,
-    Settled, Target, Want,
+    Occupancy, OpenSession, Queued, Refusal, Release, RequestId, RequestName, SessionHandle,
+    SessionSecret, Settled, SubmitError, Target, Want,
 };
 use tenure_database::{Database, OpenError, Options, Outcome, Reply, Scope};
 use tenure_runtime::{Runtime, TokioRuntime};
@@ -180,4 +180,11 @@ pub(crate) async fn open(coordinator: &Database, ttl: Duration) -> SessionHandle
         Answer::Opened(opened) => opened.session,
         other => panic!("not opened: {other:?}"),
     }
+}
+
+pub(crate) async fn occupancy(
+    coordinator: &Database,
+    name: &LockName,
+) -> Result<Occupancy, SubmitError> {
+    Ok(coordinator.occupancies(std::slice::from_ref(name)).await?.remove(0))
 }

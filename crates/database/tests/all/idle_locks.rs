@@ -51,7 +51,7 @@ async fn idle_lock_gives_the_same_answers_without_its_decoded_record() {
         let listed = server.locks(&Page::by_name("a/", "", 10)).await.unwrap();
         let (found, occupancy) =
             (server.scan("a/", "", None), server.observed_occupancy(&name("a/3")));
-        let names = server.names_of_lease(&grant.lease.unwrap().hash()).await.unwrap();
+        let names = server.names_of_lease(None, &grant.lease.unwrap().hash()).await.unwrap();
         let reads = pool.lock_reads.load(Relaxed) - reads;
         let history = server.lock(&name("a/3")).await.unwrap().history.len();
         (format!("{:?}", (listed, found, occupancy, names, history)), reads)

@@ -52,7 +52,7 @@ async fn answer(coordinator: &Database, command: Command) -> Answer {
 }
 
 async fn is_held(coordinator: &Database, lock: &str) -> bool {
-    matches!(coordinator.occupancy(&name(lock)).await.unwrap(), Occupancy::Held(_))
+    matches!(occupancy(coordinator, &name(lock)).await.unwrap(), Occupancy::Held(_))
 }
 
 /// A coordinator whose writes of `b` fail, after this number of good ones.
@@ -140,7 +140,7 @@ async fn new_token_and_receipt_are_known_at_another_server() {
     let lease = LeaseRecord::Hashed(REDIS_LEASE);
     let old = take(&server, Acquire { lease, ..lasting("a", Duration::ZERO) }).await.token();
     answer(&server, amend("a")).await;
-    let Ok(Occupancy::Held(new)) = other.occupancy(&a).await else { panic!("it is free") };
+    let Ok(Occupancy::Held(new)) = occupancy(&other, &a).await else { panic!("it is free") };
     assert!(new.token > old);
     assert_eq!(other.check(&a, old).await, Ok((false, Some(new.token))));
     let receipt = Receipt::new(&caller().key, &a, b"unlock");

@@ -152,7 +152,7 @@ async fn session_releases_and_ends_without_a_list() {
     let (released, cost) = pair.resume_during(Watches::Report, release).await;
     assert_eq!((released, cost.cursors, cost.lists), (Ok(true), 1, 0));
     for lock in ["a", "b"] {
-        assert_eq!(pair.writer.occupancy(&name(lock)).await, Ok(Occupancy::Available));
+        assert_eq!(occupancy(&pair.writer, &name(lock)).await, Ok(Occupancy::Available));
     }
     close(&pair.reader, session).await;
     assert_eq!(pair.counted.take_cost(), Cost { writes: 1, ..Cost::default() });

@@ -12,7 +12,7 @@ use tokio::time::sleep;
 use crate::fixture::*;
 
 async fn holder(coordinator: &Database, lock: &str) -> FirstHolder {
-    match coordinator.occupancy(&name(lock)).await.unwrap() {
+    match occupancy(coordinator, &name(lock)).await.unwrap() {
         Occupancy::Held(holder) => holder,
         other => panic!("{lock} is {other:?}"),
     }

@@ -96,7 +96,7 @@ async fn ended_token_is_not_current() {
 #[tokio::test(start_paused = true)]
 async fn held_lock_is_not_available() {
     let (lagging, ..) = after_new_grant(&["b"]).await;
-    assert!(matches!(lagging.occupancy(&name("b")).await, Ok(Occupancy::Held(_))));
+    assert!(matches!(occupancy(&lagging, &name("b")).await, Ok(Occupancy::Held(_))));
 }
 
 #[tokio::test(start_paused = true)]

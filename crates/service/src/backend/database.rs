@@ -11,7 +11,7 @@ use tenure_core::{
     Change, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
     HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, ReachedLimit, Receipt,
     RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
-    SessionHandle, SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName,
+    SessionHandle, SessionId, SessionReceiver, SessionView, Sort, Stats, SubmitError, TableName,
     TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 use tenure_database::Database;
@@ -84,7 +84,8 @@ impl Backend for Database {
     }
 
     fn longest_queues(&self, max: usize) -> BackendFuture<'_, Vec<LockView>> {
-        self.longest_queues(max)
+        let page = Page { waited: true, sort: Sort::Waiters, ..Page::by_name("", "", max) };
+        Box::pin(async move { self.locks(&page).await })
     }
 
     fn check<'a>(
@@ -123,10 +124,7 @@ impl Backend for Database {
         name: Option<&'a LockName>,
         hash: &'a [u8; 32],
     ) -> BackendFuture<'a, Vec<LockName>> {
-        match name {
-            Some(name) => self.names_of_lease_at(name, hash),
-            None => self.names_of_lease(hash),
-        }
+        self.names_of_lease(name, hash)
     }
 
     fn job<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, Option<Arc<Job>>> {

@@ -4,23 +4,26 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tenure_core::{
-    Acquire, Command, LockName, Machine, Settled, SubmitError, Superseded, TicketId, WorkClass,
+    Acquire, Command, LockName, Machine, Refusal, Settled, SubmitError, Superseded, TicketId,
+    WorkClass,
 };
 use tenure_runtime::Moment;
 use tokio::sync::oneshot;
 
+use crate::answers::refused;
 use crate::checkpoint::Countdown;
+use crate::context::Context;
 use crate::locks::cache::observed_deadlines::ObservedDeadlines;
 use crate::locks::cache::snapshot::{RecordSnapshot, RecordSummary};
 use crate::locks::several::step::MultiLockStep;
 use crate::locks::worker::decide::{Listener, is_sessionless};
 use crate::locks::worker::outcome::Reply;
 use crate::locks::worker::pending::PendingQueue;
+use crate::options::Scope;
+use crate::scheduler::delays::Contention;
 use crate::scheduler::{Activity, Flow, Flows};
-use crate::status::Health;
 
 /// How much earlier than here another coordinator may end a wait, in addition to 2 % of it: the clocks of both may be
 /// wrong by 1 %.
@@ -38,6 +41,10 @@ pub(crate) struct PendingCommand {
 }
 
 impl PendingCommand {
+    pub(crate) fn refuse(self, refusal: Refusal) {
+        drop(self.reply.map(|reply| reply.send(Ok(Reply::done(refused(refusal))))));
+    }
+
     /// Returns an error to the caller. The command may still be executed.
     pub(crate) fn fail(&mut self, error: SubmitError) {
         // The caller may have disconnected.
@@ -82,7 +89,7 @@ impl Waiter {
 pub(crate) struct LockEntry {
     pub(crate) name: LockName,
     pub(crate) state: Mutex<EntryState>,
-    /// The machine of the last decision, if the lock is busy or has many tickets. The next use loads only the differences.
+    /// The machine of the last decision, if the lock has many tickets. The next use loads only the differences.
     pub(crate) machine: Mutex<Option<Box<Machine>>>,
 }
 
@@ -94,8 +101,6 @@ pub(crate) struct EntryState {
     /// Where reads may be stale: what the last write of this coordinator replaced. A later read can make `snapshot` older.
     pub(crate) confirmed: Option<RecordSnapshot>,
     pub(crate) summary: RecordSummary,
-    /// The value of the write that is under way, and the state after it. The watch can report it before its response arrives.
-    pub(crate) unanswered: Option<Box<(Bytes, RecordSnapshot)>>,
     pub(crate) deadlines: ObservedDeadlines,
     pub(crate) pending: PendingQueue<PendingCommand>,
     /// The flows for which the worker runs.
@@ -107,8 +112,7 @@ pub(crate) struct EntryState {
     pub(crate) last_generation: u64,
     /// Grants that were delivered, and to which connection. A late disconnect of an older one does not release them.
     pub(crate) delivered: BTreeMap<TicketId, u64>,
-    /// The number of changes in a row that were observed soon after the one before.
-    pub(crate) quick_changes: u8,
+    contention: Contention,
     /// Whether the record must be written even if only its time has changed.
     pub(crate) needs_checkpoint: bool,
     /// Whether a session of the record has ended since the last batch.
@@ -152,18 +156,14 @@ impl LockEntry {
     }
 
     /// Takes the next work. `None`: there is none, and the worker must end.
-    pub(crate) fn take_work(
-        &self,
-        now: Moment,
-        health: &Health,
-    ) -> Option<(Arc<Flows>, WorkItems)> {
-        let mut state = self.state.lock();
+    pub(crate) fn take_work(&self, context: &Context) -> Option<(Arc<Flows>, WorkItems)> {
+        let (now, mut state) = (context.now(), self.state.lock());
         if !std::mem::take(&mut state.dirty) {
             (state.worker_running, state.flows) = (false, None);
             return None;
         }
         // Read under the lock, so that a stop is not missed.
-        let is_deferred = !health.is_stopping() && state.may_defer(now);
+        let is_deferred = !context.health.is_stopping() && state.may_defer(now, context.scope);
         let flows = Arc::new(Flows::new(state.pending.flows()));
         // Without any other reason, the worker was woken by the end of a session.
         if let Some(flow) = state.own_flow(now).or(state.pending.is_empty().then_some(Flow::EXPIRY))
@@ -307,6 +307,26 @@ impl EntryState {
         Some(Flow { class, activity: Activity::Waiters, key })
     }
 
+    /// Others could be waiting for a request that has an earlier one of several locks.
+    fn may_defer(&self, now: Moment, scope: Scope) -> bool {
+        let can_wait =
+            |it: &PendingCommand| it.step.is_none() && Contention::admits(&it.command, scope);
+        self.deferred_until().is_some_and(|until| now < until)
+            && self.pending.iter().all(can_wait)
+            && self.contended_pause(now).is_some()
+    }
+
+    fn deferred_until(&self) -> Option<Moment> {
+        self.pending.first().map(|first| first.received_at + Contention::PAUSE_MAX)
+    }
+
+    /// The time since the last change of a busy lock that has a waiter here, and a client elsewhere.
+    pub(crate) fn contended_pause(&self, now: Moment) -> Option<Duration> {
+        let is_shared =
+            self.summary.state.ids().count() > self.waiters.len() + self.delivered.len();
+        self.contention.busy_pause(now).filter(|_| is_shared && !self.waiters.is_empty())
+    }
+
     /// The record must be read before the next decision.
     pub(crate) fn invalidate(&mut self) {
         self.previous = self.snapshot.take().or(self.previous.take());
@@ -328,7 +348,7 @@ impl EntryState {
             snapshot.read_at = snapshot.read_at.max(known.read_at);
         }
         self.needs_checkpoint = false;
-        self.count_change(snapshot.seen_at);
+        self.contention.count_change(snapshot.seen_at);
         let summary = RecordSummary::of(&snapshot);
         if summary.state.shortenings() != self.summary.state.shortenings() {
             self.deadlines.forget_grants();

@@ -9,19 +9,19 @@ use tenure_core::{LockName, RecordTicket, SessionId, SubmitError, Time, Unready,
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Found, Revision, StoreError};
 
-use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
+use crate::context::unreadable_record;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::{EntryState, LockEntry};
 use crate::locks::cache::snapshot::RecordSnapshot;
 use crate::locks::stored::content::{RecordContent, pages_of};
+use crate::locks::stored::metadata::RecordMetadata;
 use crate::locks::stored::page::{PageId, TicketPage};
 use crate::locks::stored::record::{LockRecord, lock_key};
-use crate::locks::worker::BACKOFF_MAX;
 use crate::maintenance_timers::MAINTENANCE_JITTER;
 use crate::options::Scope;
 use crate::record::BadRecord;
-use crate::scheduler::{Flows, is_overload};
+use crate::scheduler::Flows;
 use crate::timers::TimerSubject;
 
 /// How long an idle record is kept, for its request ids and its history.
@@ -164,7 +164,7 @@ impl Locks {
     }
 
     /// Returns false if the state is not newer.
-    pub(crate) fn observe_in(
+    fn observe_in(
         &self,
         name: &LockName,
         state: &mut EntryState,
@@ -212,25 +212,17 @@ impl Locks {
         }
     }
 
-    /// The entry of a known lock. Reads the record if it is not decoded.
-    pub(crate) async fn decoded_entry(
+    /// The last known metadata of a lock. Reads the record if it is not decoded.
+    pub(crate) async fn known_metadata(
         self: &Arc<Self>,
         flows: &Flows,
         name: &LockName,
-    ) -> Result<Option<Arc<LockEntry>>, SubmitError> {
+    ) -> Result<Arc<RecordMetadata>, SubmitError> {
         let entry = self.known_entry(name);
-        let is_idle = self.index.lock().idle.contains_key(name);
-        if is_idle { self.refresh(flows, name).await.map(Some) } else { Ok(entry) }
-    }
-
-    /// Reads a record, and returns its entry.
-    pub(crate) async fn refresh(
-        self: &Arc<Self>,
-        flows: &Flows,
-        name: &LockName,
-    ) -> Result<Arc<LockEntry>, SubmitError> {
-        let snapshot = self.read_with_retries(flows, name).await?;
-        Ok(self.observe_foreign(name, snapshot))
+        if self.index.lock().idle.contains_key(name) {
+            return Ok(self.current_content(flows, name).await?.metadata);
+        }
+        Ok(entry.map(|entry| entry.state.lock().summary.metadata.clone()).unwrap_or_default())
     }
 
     /// The state of a record, read at `newest` or later. `None`: any known state will do.
@@ -262,16 +254,7 @@ impl Locks {
         loop {
             match self.read_lock(flows, name).await {
                 Ok(read) => return Ok(read),
-                // The record cannot be decoded, however often it is read.
-                Err(error @ StoreError::Refused(_)) => return Err(read_error(error)),
-                Err(error)
-                    if !is_overload(&error)
-                        && self.context.now().since(started_at) < REQUEST_TIMEOUT
-                        && !self.context.health.is_stopping() =>
-                {
-                    self.context.sleep(self.context.jitter(BACKOFF_MAX)).await;
-                }
-                Err(error) => return Err(read_error(error)),
+                Err(error) => self.context.pause_after(error, started_at).await?,
             }
         }
     }

@@ -31,9 +31,7 @@ impl Locks {
         value: Option<Bytes>,
         revision: Revision,
     ) {
-        if self.observe_own_write(name, value.as_ref(), revision)
-            || self.recognize(name, revision.order())
-        {
+        if self.recognize(name, revision.order()) {
             return;
         }
         let absent = Found::Absent { floor: revision.order() };
@@ -54,19 +52,6 @@ impl Locks {
                 _ => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
             }
         }
-    }
-
-    /// Stores the state of the write that is under way, if this is its value. That saves decoding it.
-    fn observe_own_write(
-        &self,
-        name: &LockName,
-        value: Option<&Bytes>,
-        revision: Revision,
-    ) -> bool {
-        let Some(entry) = self.known_entry(name) else { return false };
-        let mut state = entry.state.lock();
-        let own = state.unanswered.take_if(|write| Some(&write.0) == value);
-        own.is_some_and(|write| self.observe_in(name, &mut state, write.1.written_at(revision)))
     }
 
     /// The state of an observed record, or the current one if a page has been deleted since.
@@ -111,10 +96,9 @@ impl Locks {
             let row = tokio::select! {
                 biased;
                 row = changes.next() => row,
-                () = self.context.sleep(WAITERS_CHECK_INTERVAL) => match self.has_waiters(entry) {
-                    true => continue,
-                    false => return,
-                },
+                () = self.context.sleep(WAITERS_CHECK_INTERVAL) => {
+                    if entry.state.lock().waiters.is_empty() { return } else { continue }
+                }
             };
             match row {
                 Some(Ok(row)) if lock_of(&row.key).as_ref() == Some(&entry.name) => {
@@ -128,10 +112,6 @@ impl Locks {
                 Some(Err(WatchError::Resync)) | None => return,
             }
         }
-    }
-
-    fn has_waiters(&self, entry: &LockEntry) -> bool {
-        !entry.state.lock().waiters.is_empty()
     }
 
     /// Whether to continue watching. If not, the next waiter starts a new task.

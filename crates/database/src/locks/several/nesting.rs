@@ -49,7 +49,7 @@ impl Locks {
     ) -> Result<(), SubmitError> {
         if self.index.lock().locks_of_lease(under).is_empty() {
             for want in &acquire.wants {
-                self.refresh(flows, &want.name).await?;
+                self.current_content(flows, &want.name).await?;
             }
         }
         let names = self.index.lock().locks_of_lease(under);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tenure_core::{Action, Answer, Change, SubmitError, Time, Unready};
 use tenure_runtime::Moment;
+use tenure_store::Expected;
 
 use crate::conditional_write::{ABSENCE_TRUSTED_FOR, ConditionalWrite, WriteOutcome};
 use crate::context::REQUEST_TIMEOUT;
@@ -56,9 +57,23 @@ impl Locks {
             self.delete_pages(content.pages_not_in(&snapshot.content)).await;
             return BatchOutcome::Read;
         }
-        let after = own_snapshot(snapshot, record, content.clone(), at);
-        entry.state.lock().unanswered = Some(Box::new((value.clone(), after)));
         let outcome = self.write_record(flows, entry, batch, snapshot, value, author).await;
+        self.note_confirmed(entry, outcome, snapshot);
+        if let WriteOutcome::Written(revision) = outcome {
+            // Its times count from `at`, like the validity of its grants.
+            let after = RecordSnapshot {
+                expected: Expected::Revision(revision),
+                floor: revision.order(),
+                now: record.now,
+                record: Some(record.into()),
+                content: content.clone(),
+                seen_at: at,
+                age: Duration::ZERO,
+                read_at: at,
+                ..*snapshot
+            };
+            self.observe(entry, after);
+        }
         let unused_pages = match outcome {
             WriteOutcome::Written(_) | WriteOutcome::Overwritten => {
                 snapshot.content.pages_not_in(&content)
@@ -90,18 +105,9 @@ impl Locks {
             batch.pending.iter_mut().for_each(|pending| pending.fail(error));
             self.fail_overdue(entry);
         };
-        let outcome = self
-            .context
+        self.context
             .write(flows, write, |bytes| authorship_in_record(bytes, author), on_timeout)
-            .await;
-        self.note_confirmed(entry, outcome, before);
-        let mut state = entry.state.lock();
-        if let Some((_, after)) = state.unanswered.take().map(|write| *write)
-            && let WriteOutcome::Written(revision) = outcome
-        {
-            self.observe_in(&entry.name, &mut state, after.written_at(revision));
-        }
-        outcome
+            .await
     }
 
     async fn finish_write(
@@ -224,25 +230,6 @@ impl Locks {
                 BatchOutcome::Again
             }
         }
-    }
-}
-
-/// The snapshot of a record that is written here, still without its revision. Its times count from `at`, like the validity of its
-/// grants.
-fn own_snapshot(
-    before: &RecordSnapshot,
-    record: LockRecord,
-    content: RecordContent,
-    at: Moment,
-) -> RecordSnapshot {
-    RecordSnapshot {
-        now: record.now,
-        record: Some(record.into()),
-        content,
-        seen_at: at,
-        age: Duration::ZERO,
-        read_at: at,
-        ..*before
     }
 }
 

@@ -17,6 +17,11 @@ use crate::options::Scope;
 
 /// How often a record with waiters is read, even if no change was observed: events may be lost.
 const REREAD_INTERVAL: Duration = Duration::from_secs(1);
+/// A busy lock is polled if a waiter here is among this many first holders and waiters.
+const POLLED_MAX: usize = 6;
+const POLL_DELAY_MIN: Duration = Duration::from_millis(1);
+/// How long it is polled after a change. Then the driver's own polling is fast enough.
+const POLL_TIME_MAX: Duration = Duration::from_millis(20);
 
 /// How much faster than this clock another one may run: each may be wrong by 1 %.
 const CLOCK_RATE_RATIO_MAX: f64 = 1.02;
@@ -104,7 +109,10 @@ impl Locks {
             Some(at) if !grace_extended => Some(at),
             _ => Some(now + GRACE_EXTENSION_INTERVAL),
         };
-        let poll_delay = state.poll_delay(now).filter(|_| self.context.polls_busy_locks);
+        let is_soon = self.context.polls_busy_locks
+            && state.summary.state.ids().take(POLLED_MAX).any(|it| state.waiters.contains_key(&it));
+        let pause = state.contended_pause(now).filter(|pause| is_soon && *pause < POLL_TIME_MAX);
+        let poll_delay = pause.map(|pause| POLL_DELAY_MIN.max(pause / 8));
         let delay = || poll_delay.unwrap_or_else(|| self.context.jitter(REREAD_INTERVAL));
         state.reread_at = waits.then(|| now + delay());
         let watch = waits

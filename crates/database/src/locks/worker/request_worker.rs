@@ -9,19 +9,19 @@ use futures::future::BoxFuture;
 
 use crate::context::Context;
 
-pub(super) struct RequestWorker {
+pub(crate) struct RequestWorker {
     context: Arc<Context>,
     /// `None`: the worker has ended.
     worker: Option<BoxFuture<'static, ()>>,
 }
 
 impl RequestWorker {
-    pub(super) fn new(context: Arc<Context>, worker: BoxFuture<'static, ()>) -> Self {
+    pub(crate) fn new(context: Arc<Context>, worker: BoxFuture<'static, ()>) -> Self {
         RequestWorker { context, worker: Some(worker) }
     }
 
     /// Works until the request has its reply.
-    pub(super) async fn run_until<T>(mut self, mut reply: impl Future<Output = T> + Unpin) -> T {
+    pub(crate) async fn run_until<T>(mut self, mut reply: impl Future<Output = T> + Unpin) -> T {
         let step = |context: &mut std::task::Context<'_>| {
             if let Some(worker) = &mut self.worker
                 && worker.as_mut().poll(context).is_ready()
