@@ -6,8 +6,6 @@ use std::time::Duration;
 use tenure_core::{Command, Life};
 use tenure_runtime::Moment;
 
-use crate::options::Scope;
-
 /// 1. Periodic keep-alives of many sessions wait for the end of a round, so that they share a batch.
 #[derive(Default)]
 pub(crate) struct Round {
@@ -78,9 +76,9 @@ impl Contention {
     }
 
     /// Whether a command only joins the queue. At a server, an acquire in a session may collect a grant instead.
-    pub(crate) fn admits(command: &Command, scope: Scope) -> bool {
+    pub(crate) fn admits(command: &Command, is_server: bool) -> bool {
         let Command::Acquire(acquire) = command else { return false };
-        let may_collect = scope == Scope::All && matches!(acquire.life, Life::Session(_));
+        let may_collect = is_server && matches!(acquire.life, Life::Session(_));
         !acquire.reentrant && !may_collect && acquire.wait >= Self::WAIT_MIN
     }
 }

@@ -42,7 +42,9 @@ pub(crate) struct PendingCommand {
 
 impl PendingCommand {
     pub(crate) fn refuse(self, refusal: Refusal) {
-        drop(self.reply.map(|reply| reply.send(Ok(Reply::done(refused(refusal))))));
+        if let Some(reply) = self.reply {
+            drop(reply.send(Ok(Reply::done(refused(refusal)))));
+        }
     }
 
     /// Returns an error to the caller. The command may still be executed.
@@ -309,8 +311,9 @@ impl EntryState {
 
     /// Others could be waiting for a request that has an earlier one of several locks.
     fn may_defer(&self, now: Moment, scope: Scope) -> bool {
-        let can_wait =
-            |it: &PendingCommand| it.step.is_none() && Contention::admits(&it.command, scope);
+        let can_wait = |it: &PendingCommand| {
+            it.step.is_none() && Contention::admits(&it.command, scope == Scope::All)
+        };
         self.deferred_until().is_some_and(|until| now < until)
             && self.pending.iter().all(can_wait)
             && self.contended_pause(now).is_some()
