@@ -66,11 +66,15 @@ fn clients_on_a_database_exclude_each_other() {
 #[test]
 fn wrong_settings_of_a_database_are_explained() {
     let (home, redis) = (TempDir::new().unwrap(), Redis::start(&[]).unwrap());
-    let limited = ZooKeeper::start_with(1, "maxClientCnxns=1\n").unwrap();
+    let limited = ZooKeeper::start_with(1, "maxClientCnxns=2\n").unwrap();
+    let full = format!("zookeeper://{}/x", limited.addresses());
+    let hold = [&["lock", "b"], &HOLD[..]].concat();
+    let mut holder = Process::start(&mut tenure(home.path(), &full, &hold));
+    holder.line();
     for (url, status, advice) in [
         (format!("rediss://127.0.0.1:{}?tls=off", redis.port), 64, "turns TLS off"),
         (format!("valkey://127.0.0.1:{}/99", redis.port), 64, "cannot be used"),
-        (format!("zookeeper://{}/x", limited.addresses()), 69, "maxClientCnxns"),
+        (full, 69, "maxClientCnxns"),
     ] {
         let done = run(&mut tenure(home.path(), &url, &["lock", "a", "--", "true"]));
         assert!(done.code == status && done.stderr.contains(advice), "{url}: {}", done.stderr);

@@ -204,7 +204,8 @@ async fn the_zookeeper_node_is_reserved() {
 
 #[tokio::test]
 async fn the_connection_limit_is_named_in_the_error() {
-    let server = ZooKeeper::start_with(1, "maxClientCnxns=1\n").unwrap();
+    let server = ZooKeeper::start_with(1, "maxClientCnxns=2\n").unwrap();
+    let _first = open(&format!("zookeeper://{}", server.addresses())).await;
     let refused = open_error(&format!("zookeeper://{}?timeout=2", server.addresses())).await;
     assert!(matches!(refused, OpenError::Unavailable { .. }), "{refused:?}");
     assert!(refused.to_string().contains("maxClientCnxns"), "{refused}");

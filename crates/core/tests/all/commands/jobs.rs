@@ -143,13 +143,15 @@ impl Draw<'_> {
         let name = first.map_or_else(|| self.name(), |want| want.name.clone());
         let last = self.machine.job(&name).and_then(|job| job.runs.first().map(|run| run.token));
         let token = last.filter(|_| !self.one_in(4)).unwrap_or_else(|| self.grant().token);
+        let is_abandoned =
+            self.machine.job(&name).is_some_and(|job| job.is_abandoned(self.generator.wall));
         let action = variant!(self, JobAction {
             JobAction::Finish(_), 24 => JobAction::Finish(self.finish(start));
             JobAction::Rerun(..), 3 => JobAction::Rerun(token, self.operator());
             JobAction::Remove(_), 1 => JobAction::Remove(self.operator());
             JobAction::Declare(..), 2 => JobAction::Declare(self.start(&name), self.terms());
             JobAction::Adopt, 3 => JobAction::Adopt;
-            JobAction::Forget, 4 => JobAction::Forget;
+            JobAction::Forget, if is_abandoned { 100 } else { 4 } => JobAction::Forget;
         });
         JobCommand { name, action }
     }
