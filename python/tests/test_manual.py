@@ -2,7 +2,6 @@
 
 import itertools
 import re
-import sqlite3
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
@@ -20,9 +19,14 @@ PAGES = Path(__file__).parents[2] / "docs"
 
 # The output of each example, by its heading.
 PRINTED = {
-    "Decorate a function": ["sending 42 with token 2", "syncing acme"],
-    "Replace `threading.Lock` or a Redis lock": ["writing the report: True"],
-    "asyncio": ["deploying with token 5"],
+    "Do work under a lock": ["settling with token 1"],
+    "Reject a late write": ["True", "True", "False"],
+    "Other ways to take a lock": [
+        "sending 42 with token 4",
+        "syncing acme",
+        "writing the report: True",
+        "deploying with token 7",
+    ],
     "Elect a leader": ["this program is the leader: http://10.0.0.5:8000"],
     "Tables": ["['p1'] 1"],
     "Follow changes": [
@@ -48,16 +52,14 @@ def test_examples_work_as_printed(
     monkeypatch.setenv("TENURE_API_KEY", KEY)
     # The example reads changes for ever.
     monkeypatch.setattr(tenure.Events, "__iter__", lambda events: itertools.islice(iter(events.__next__, None), 3))
-    db = sqlite3.connect(":memory:")
-    db.execute("CREATE TABLE payment AS SELECT 42 AS id, 'new' AS state, 0 AS token")
     created: list[Any] = []
     controller = SimpleNamespace(create_network=lambda value, token: created.append((value, token)))
-    names: dict[str, Any] = {"db": db, "controller": controller, "jobs": [SimpleNamespace(run=list)]}
+    names: dict[str, Any] = {"controller": controller, "jobs": [SimpleNamespace(run=list)]}
     for heading, code in examples("program/python.md").items():
         exec(compile(code.replace("/var/lib/app", str(tmp_path)), heading, "exec"), names)
         assert capsys.readouterr().out.splitlines() == PRINTED.get(heading, []), heading
-    assert db.execute("SELECT state, token FROM payment").fetchall() == [("done", 1)]
-    db.close()
+    assert names["db"].execute("SELECT total, token FROM invoice").fetchall() == [(995, 3)]
+    names["db"].close()
     assert names["report"]() is None
     assert names["jobs"] == []
     assert [value for value, _ in created] == [{"color": "blue"}]
