@@ -198,7 +198,7 @@ async def read_response(stream: Stream, data: bytes, timeout: float) -> Response
     return response
 
 
-async def read_head(stream: Stream, data: bytes | None = None) -> tuple[Response, bytes]:
+async def read_head(stream: Stream, data: bytes | None = None, status_min: int = 200) -> tuple[Response, bytes]:
     """Reads a response up to its body, and returns what has already come of that."""
     data = await stream.receive() if data is None else data
     while True:
@@ -206,7 +206,7 @@ async def read_head(stream: Stream, data: bytes | None = None) -> tuple[Response
         if end >= 0:
             response, data = Response(data[: end + 2].decode("latin-1")), data[end + 4 :]
             # 1xx: the response itself is still to come.
-            if response.status >= 200:
+            if response.status >= status_min:
                 return response, data
             continue
         if len(data) > HEAD_BYTES_MAX:

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import TypeVar
 from weakref import WeakKeyDictionary, finalize
 
-from tenure import _process, _retry
+from tenure import _process, _retry, _websocket
 from tenure._clock import now
 from tenure._credentials import Credentials, CredentialSource, Find
 from tenure._events import EventReader
@@ -154,14 +154,30 @@ class Transport:
 
     async def open(self, path: str, headers: Mapping[str, str] | None = None) -> EventReader:
         """Opens a stream of events at the preferred server. The next one begins elsewhere if this fails."""
+        request = Request("GET", path, None, {"Accept": "text/event-stream", **(headers or {})})
+        return await self._at_stream_server(self._open, request)
+
+    async def open_websocket(self) -> tuple[Stream, bytes] | None:
+        """As `open`. Returns the connection and its first bytes; `None`: a proxy does not pass WebSockets on."""
+        request = Request("GET", "/v1/websocket", None, _websocket.handshake_headers())
+        return await self._at_stream_server(self._upgrade, request)
+
+    def refresh_credentials(self) -> bool:
+        """Reads them again. Returns whether they have changed."""
+        before = self._credentials.current
+        self._credentials.refresh()
+        return self._credentials.current is not before
+
+    async def _at_stream_server(
+        self, send: Callable[[Server, Credentials, Request], Awaitable[T]], request: Request
+    ) -> T:
         choice, credentials = self.route.choice, self._credentials.current
         server = self.route.server_for_stream(choice)
-        request = Request("GET", path, None, {"Accept": "text/event-stream", **(headers or {})})
         try:
             try:
-                return await self._open(server, credentials, request)
+                return await send(server, credentials, request)
             except _RejectedError as rejected:
-                return await _last_attempt(self._open(server, self._renew(credentials, rejected), request))
+                return await _last_attempt(send(server, self._renew(credentials, rejected), request))
         except (UnavailableError, OutcomeUnknownError):
             choice.stream_failures += 1
             raise
@@ -233,6 +249,26 @@ class Transport:
         except BaseException:
             stream.close()
             raise
+
+    async def _upgrade(self, server: Server, credentials: Credentials, request: Request) -> tuple[Stream, bytes] | None:
+        stream = await self._connect(server, credentials, ANSWER_MAX)
+        try:
+            stream.set_timeout(ANSWER_MAX)
+            await stream.send(_encode(server, credentials, request))
+            response, begun = await read_head(stream, status_min=101)
+            if response.status == 101:
+                return stream, begun
+            response.body = await Body(stream, response, begun).read_all()
+        except BaseException as error:
+            stream.close()
+            if isinstance(error, OSError):
+                raise _not_executed(f"{server.url} gave no answer", error) from None
+            raise
+        stream.close()
+        # A plain request would get these, too.
+        if response.status in (401, 407, 429, 502, 503, 504):
+            raise _error_of(response, server, credentials)
+        return None
 
     async def _connect(self, server: Server, credentials: Credentials, timeout: float) -> Stream:
         """`timeout` is for each step."""

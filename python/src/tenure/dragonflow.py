@@ -16,7 +16,6 @@ from typing import Any
 
 from tenure import (
     ConflictError,
-    Events,
     Grant,
     LockHeldError,
     Message,
@@ -28,6 +27,8 @@ from tenure import (
 )
 from tenure._arguments import TTL_MAX, Duration
 from tenure._lease import DEFAULT_GRACE_MAX
+from tenure._process import PerProcess
+from tenure._topics import Subscription
 from tenure._ttl_fallback import TtlFallback
 
 log = logging.getLogger("tenure")
@@ -222,7 +223,7 @@ class _Agent:
 
 
 class Publisher(_Agent):
-    """Sends events."""
+    """Sends events. All publishers prefer the first server, because events at different nodes have no order."""
 
     def initialize(self) -> None:
         """Does nothing: the first event connects."""
@@ -256,12 +257,14 @@ class Publisher(_Agent):
 
 
 class Subscriber(_Agent):
-    """Passes events to a callback, on a thread for each topic."""
+    """Passes events to a callback, one at a time. All topics share one connection, to a random server."""
 
     def __init__(self) -> None:
         self.uri_list: list[str] = []
         self._callback: Callback | None = None
-        self._streams: dict[str, Events[Message] | None] = {}
+        self._topics: set[str] = set()
+        self._subscriptions = PerProcess(list[Subscription])
+        self._starting = threading.Lock()
         self._is_listening = False
         self._is_closed = threading.Event()
 
@@ -281,24 +284,35 @@ class Subscriber(_Agent):
         self.uri_list.remove(uri)
 
     def register_topic(self, topic: str) -> bool:
-        """Listens to another topic. What is sent after the return arrives, so the caller can read the database then."""
-        if topic in self._streams:
+        """Listens to another topic. What is sent after the return arrives, so the caller can read the database then.
+
+        After an error the topic is not registered, and the call can be repeated.
+        """
+        if topic in self._topics:
             return False
-        self._streams[topic] = None
-        if self._is_listening:
-            self._listen(topic)
+        self._topics.add(topic)
+        try:
+            if self._is_listening:
+                self._subscription().add([topic])
+        except BaseException:
+            self._topics.discard(topic)
+            raise
         return True
 
     def unregister_topic(self, topic: str) -> None:
         """Ignores a topic from now on."""
-        if stream := self._streams.pop(topic):
-            stream.close()
+        self._topics.remove(topic)
+        for subscription in self._subscriptions.get():
+            subscription.remove([topic])
 
     def daemonize(self) -> None:
-        """Listens to the topics, in the background."""
+        """Listens to the topics, in the background. After an error, the call can be repeated."""
         self._is_listening = True
-        for topic in list(self._streams):
-            self._listen(topic)
+        try:
+            self._subscription().add(list(self._topics))
+        except BaseException:
+            self._is_listening = False
+            raise
 
     @property
     def is_daemonize(self) -> bool:
@@ -313,26 +327,27 @@ class Subscriber(_Agent):
     def close(self) -> None:
         """Ignores all topics from now on."""
         self._is_listening = False
-        for topic in list(self._streams):
-            self.unregister_topic(topic)
+        self._topics.clear()
+        with self._starting:
+            if started := self._subscriptions.get():
+                started.pop().close()
         self._is_closed.set()
         self._tenure.close()
 
-    def _listen(self, topic: str) -> None:
-        stream = self._streams[topic] = self._tenure.subscribe(topic)
-        threading.Thread(target=self._read, args=(topic, stream), name=f"tenure-{topic}", daemon=True).start()
+    def _subscription(self) -> Subscription:
+        with self._starting:
+            if not (started := self._subscriptions.get()):
+                started.append(Subscription(self._tenure._client, self._deliver))
+            return started[0]
 
-    def _read(self, topic: str, stream: Events[Message]) -> None:
-        assert self._callback
-        for message in stream:
-            if self._streams.get(topic) is not stream:
-                return
-            event = SYNC if message.is_gap else message.value
-            try:
-                self._callback(event["table"], event["key"], event["action"], event["value"], event["topic"])
-            except Exception:
-                # The next events must arrive.
-                log.exception("an event of Dragonflow was not processed: %.200r", event)
+    def _deliver(self, message: Message) -> None:
+        event = SYNC if message.is_gap else message.value
+        try:
+            assert self._callback, "initialize was not called"
+            self._callback(event["table"], event["key"], event["action"], event["value"], event["topic"])
+        except Exception:
+            # The next events must arrive.
+            log.exception("an event of Dragonflow was not processed: %.200r", event)
 
     def set_subscriber_for_failover(self, sub: Any, callback: Any) -> None:
         """Does nothing, as `process_ha`."""
