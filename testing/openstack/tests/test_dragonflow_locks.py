@@ -1,4 +1,7 @@
-"""Dragonflow's own mechanism driver and `wrap_db_lock`, installed and configured as the page says."""
+"""Dragonflow's own mechanism driver and `wrap_db_lock`, installed and configured as the page says.
+
+A worker has no database of Neutron, unless a control gives it one. A control asserts the harm that Tenure prevents.
+"""
 
 import contextlib
 import re
@@ -12,10 +15,13 @@ from steps import Steps
 
 import tenure
 from calls import CallError
+from harness.databases import MariaDb
 from page import block
-from services import PROGRAMS, Environment, Service, Worker
+from services import PROGRAMS, Environment, Service, Worker, create_database
 
 Fork = Callable[..., Worker]
+# With this driver, Dragonflow keeps its own locks.
+WITHOUT_LOCKS = "tenure_nb_db_driver"
 
 
 @pytest.fixture(scope="module")
@@ -47,9 +53,23 @@ def create_network(worker: Worker) -> str:
     return network
 
 
-def test_other_driver_leaves_the_locks_in_neutron(fork: Fork) -> None:
-    with pytest.raises(CallError, match=r"neutron_lib\.db\.api"):
-        create_network(fork(nb_db_class="tenure_nb_db_driver"))
+def test_only_locks_in_tenure_work_without_the_database_of_neutron(fork: Fork) -> None:
+    create_network(fork())
+    with pytest.raises(CallError, match="No sql_connection"):
+        create_network(fork(nb_db_class=WITHOUT_LOCKS))
+
+
+@pytest.mark.parametrize("is_one_process", [False, True], ids=["processes", "green threads"])
+def test_control_without_locks_loses_changes_of_one_object(fork: Fork, steps: Steps, is_one_process: bool) -> None:
+    workers = [fork()] * 3 if is_one_process else [fork() for _ in range(3)]
+    network, changes = create_network(workers[0]), []
+    for number, worker in enumerate(workers):
+        worker.call("remove_locks")
+        changes.append((worker.begin("create_subnet", network, f"s{number}"), steps.next()))
+    for change, step in changes:
+        step.resume()
+        change.result(SOON)
+    assert workers[0].call("subnets", network) == ["s2"]
 
 
 @pytest.mark.parametrize("is_one_process", [False, True], ids=["processes", "green threads"])
@@ -72,7 +92,7 @@ def test_changes_of_one_object_take_turns(fork: Fork, steps: Steps, locks: tenur
     assert holders(locks, f"dragonflow/{network}") == []
 
 
-def test_killed_process_frees_its_lock(fork: Fork, steps: Steps, locks: tenure.Tenure) -> None:
+def test_lock_of_a_killed_process_expires(fork: Fork, steps: Steps, locks: tenure.Tenure) -> None:
     killed, other = fork(distributed_lock_ttl=20), fork()
     network = create_network(killed)
     killed.begin("create_subnet", network, "killed")
@@ -108,6 +128,24 @@ def test_call_that_hangs_loses_its_lock_and_cannot_write(fork: Fork, steps: Step
     with pytest.raises(CallError, match="LockLostError"):
         late.result(SOON)
     assert other.call("subnets", network) == ["other"]
+
+
+def test_control_with_the_locks_of_dragonflow_lets_a_hanging_call_write(
+    fork: Fork, steps: Steps, mariadb: MariaDb
+) -> None:
+    database = create_database(mariadb, "dragonflow")
+    slow, other = (fork(nb_db_class=WITHOUT_LOCKS, distributed_lock_ttl=0) for _ in range(2))
+    for worker in (slow, other):
+        worker.call("use_database", f"mysql+pymysql://{database}")
+    network = create_network(other)
+    slow.begin("create_subnet", network, "late")
+    hanging = steps.next()
+    change = other.begin("create_subnet", network, "other")
+    steps.next().resume()
+    change.result(SOON)
+    assert other.call("subnets", network) == ["other"]
+    hanging.resume()
+    eventually(lambda: other.call("subnets", network) == ["late"])
 
 
 def test_lost_lock_stops_no_other_green_thread(fork: Fork, steps: Steps, locks: tenure.Tenure) -> None:

@@ -1,4 +1,4 @@
-"""Dragonflow's mechanism driver as in a Neutron server: under eventlet, in forked workers. It has no database."""
+"""Dragonflow's mechanism driver as in a Neutron server: under eventlet, in forked workers."""
 
 import eventlet
 
@@ -10,6 +10,7 @@ from typing import Any
 from unittest import mock
 
 import steps
+from neutron_lib.db import api as db_api
 from oslo_config import cfg
 
 from calls import fork_workers
@@ -19,8 +20,11 @@ sys.modules["dragonflow.neutron.services.qos.drivers"] = mock.Mock()
 sys.modules["dragonflow.neutron.services.trunk"] = mock.Mock()
 
 from dragonflow.db.models import l2
-from dragonflow.db.neutron import lockedobjects_db
+from dragonflow.db.neutron import lockedobjects_db, models
 from dragonflow.neutron.ml2.mech_driver import DFMechDriver
+
+# Dragonflow's own locks, which the controls use, know it by its name in Neutron 11.
+db_api.get_session = db_api.get_writer_session
 
 driver = DFMechDriver()
 
@@ -86,6 +90,16 @@ def limit_retries(count: int) -> None:
     lockedobjects_db.LOCK_MAX_RETRIES = count
 
 
+def use_database(url: str) -> None:
+    """Gives it Neutron's database, with the table for Dragonflow's own locks."""
+    db_api.get_context_manager().configure(connection=url)
+    models.DFLockedObjects.__table__.create(db_api.get_context_manager().writer.get_engine(), checkfirst=True)
+
+
+def remove_locks() -> None:
+    lockedobjects_db._acquire_lock = lockedobjects_db._release_lock = lambda *_: None
+
+
 fork_workers(
     initialize,
     create_network,
@@ -96,4 +110,6 @@ fork_workers(
     rename_network,
     has_lost_a_lock,
     limit_retries,
+    use_database,
+    remove_locks,
 )
