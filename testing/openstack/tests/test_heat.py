@@ -1,6 +1,10 @@
-"""Row locks beside Heat's own engine, on the tables that Heat's migrations create in MariaDB."""
+"""The plugin and row locks with Heat's own engine, on the tables that Heat's migrations create in MariaDB.
+
+A test with `with_control` also runs with no option set, which leaves Heat as it is. It must then raise `HarmError`.
+"""
 
 import contextlib
+import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -10,31 +14,47 @@ from typing import Any
 import psutil
 import pytest
 import sqlalchemy
-from conftest import SOON, Script, break_lock, eventually
+from conftest import KEY, SOON, Script, Server, break_lock, eventually
 from steps import Steps
 
 import tenure
+from calls import CallError
 from harness.databases import MariaDb
-from page import block, save
+from page import ROOT, block
 from services import PROGRAMS, SCRIPTS, Environment, Service, Worker, create_database
 from tenure.rowlock import RowLocks, Rows
 
 # The database on the page.
 DATABASE = "heat:secret@db/heat"
-TAKE_OVER = "tenure_take_over.py"
-ENGINES = "tenure_engines.py"
+# Version 0.2.0 had these files, for users to copy into `plugin_dirs`.
+COPIES = "copies"
+COPIED_FILES = ("d57079c4:docs/openstack/tenure_take_over.py", "d57079c4:docs/openstack/tenure_engines.py")
 SETTINGS = """
 [DEFAULT]
 transport_url = fake:/
 plugin_dirs = {directory}
 environment_dir = {directory}/environments
 num_engine_workers = 2
+engine_life_check_timeout = 30
 deferred_auth_method = password
 keystone_backend = heat.engine.clients.os.keystone.fake_keystoneclient.FakeKeystoneClient
 auth_encryption_key = a-key-of-32-bytes-for-tests-only
 [database]
 connection = mysql+pymysql://{database}
 """
+
+Fork = Callable[..., Worker]
+
+
+class HarmError(Exception):
+    """What an option is there to prevent has happened."""
+
+
+def with_control(option: str) -> pytest.MarkDecorator:
+    control = pytest.param([], id="control", marks=pytest.mark.xfail(raises=HarmError, strict=True))
+    return pytest.mark.parametrize(
+        "options", [pytest.param([option], id=option), pytest.param([COPIES], id=COPIES), control]
+    )
 
 
 class Heat:
@@ -46,12 +66,15 @@ class Heat:
         environment.run(block("rowlock migrate").replace(DATABASE, database), directory)
         self.engine = sqlalchemy.create_engine(f"mysql+pymysql://{database}")
 
-    def settings(self, *plugins: str) -> str:
-        """A file of settings for an engine with these plugins of the page."""
+    def settings(self, *options: str, **values: str) -> str:
+        """A file with the page's blocks for these options, and with further values in `[tenure]`."""
         directory = Path(tempfile.mkdtemp(dir=self._directory))
-        for plugin in plugins:
-            save(plugin, directory)
-        (directory / "heat.conf").write_text(SETTINGS.format(directory=directory, database=self.database))
+        for file in COPIED_FILES if COPIES in options else ():
+            (directory / Path(file).name).write_bytes(subprocess.check_output(["git", "show", file], cwd=ROOT))
+        parts = [SETTINGS.format(directory=directory, database=self.database)]
+        parts += [block(f"{option} = true") for option in options if option != COPIES]
+        parts += [f"[tenure]\n{name} = {value}\n" for name, value in values.items()]
+        (directory / "heat.conf").write_text("".join(parts))
         return str(directory / "heat.conf")
 
     def execute(self, statement: str, *values: object) -> list[Any]:
@@ -62,6 +85,9 @@ class Heat:
     def resource(self, stack: str) -> Any:
         [row] = self.execute("SELECT * FROM resource WHERE stack_id = %s", stack)
         return row
+
+    def events(self, stack: str) -> list[str]:
+        return [text for [text] in self.execute("SELECT resource_status_reason FROM event WHERE stack_id = %s", stack)]
 
     def await_stack(self, stack: str, action: str) -> None:
         query = "SELECT action, status FROM stack WHERE id = %s"
@@ -88,16 +114,16 @@ def service(environment: Environment, steps: Steps) -> Iterator[Service]:
 
 @pytest.fixture(scope="module")
 def engine(service: Service, heat: Heat) -> Iterator[Worker]:
-    """An engine with the plugin for take-overs."""
-    with service.fork(heat.settings(TAKE_OVER)) as worker:
+    """An engine that respects row locks."""
+    with service.fork(heat.settings("row_locks")) as worker:
         yield worker
 
 
 @pytest.fixture
-def fork(service: Service, heat: Heat) -> Iterator[Callable[..., Worker]]:
-    """Forks a further engine with these plugins."""
+def fork(service: Service, heat: Heat) -> Iterator[Fork]:
+    """Forks a further engine with these settings."""
     with contextlib.ExitStack() as stack:
-        yield lambda *plugins: stack.enter_context(service.fork(heat.settings(*plugins)))
+        yield lambda *options, **values: stack.enter_context(service.fork(heat.settings(*options, **values)))
 
 
 @pytest.fixture
@@ -106,7 +132,7 @@ def resources(heat: Heat) -> Iterator[Rows]:
         yield row_locks.table("resource")
 
 
-def test_recipe_locks_a_resource_and_recovers_those_of_dead_programs(heat: Heat, engine: Worker) -> None:
+def test_example_locks_a_resource_and_claims_an_abandoned_one(heat: Heat, engine: Worker) -> None:
     stack, orphan = heat.create_stack(engine), heat.create_stack(engine)
     number = heat.resource(stack).id
     with RowLocks(heat.engine.raw_connection) as ended:
@@ -141,10 +167,16 @@ def test_engine_of_heat_excludes_row_locks(heat: Heat, engine: Worker, steps: St
     resources.lock(held.id).release()
 
 
-def test_row_lock_makes_heat_wait(heat: Heat, engine: Worker, resources: Rows) -> None:
+@with_control("row_locks")
+def test_row_lock_makes_heat_wait(heat: Heat, fork: Fork, resources: Rows, options: list[str]) -> None:
+    engine = fork(*options)
+    engine.call("limit_rpc")
     stack = heat.create_stack(engine)
     with resources.lock(heat.resource(stack).id) as row:
         held = heat.resource(stack)
+        assert engine.call("needs_retry", row.id)
+        if heat.resource(stack) != held:
+            raise HarmError("Heat has taken the row from the program")
         engine.call("delete_stack", stack)
         # Longer than the deletion needs to find the row locked.
         assert engine.call("needs_retry", row.id)
@@ -152,17 +184,7 @@ def test_row_lock_makes_heat_wait(heat: Heat, engine: Worker, resources: Rows) -
     heat.await_stack(stack, "DELETE")
 
 
-def test_heat_without_the_plugin_takes_a_locked_row(heat: Heat, fork: Callable[..., Worker], resources: Rows) -> None:
-    engine = fork()
-    stack = heat.create_stack(engine)
-    row = resources.lock(heat.resource(stack).id)
-    engine.call("delete_stack", stack)
-    heat.await_stack(stack, "DELETE")
-    with pytest.raises(tenure.LockLostError):
-        row.release()
-
-
-def test_heat_takes_over_from_a_killed_program(heat: Heat, engine: Worker, run: Callable[..., Script]) -> None:
+def test_row_lock_of_a_killed_program_expires(heat: Heat, engine: Worker, run: Callable[..., Script]) -> None:
     stack = heat.create_stack(engine)
     code = f"""
         import sqlalchemy
@@ -179,36 +201,103 @@ def test_heat_takes_over_from_a_killed_program(heat: Heat, engine: Worker, run: 
     assert heat.resource(stack).status == "FAILED"
 
 
-def test_heat_takes_over_from_its_killed_engine(
-    heat: Heat, engine: Worker, fork: Callable[..., Worker], steps: Steps
+@with_control("take_over")
+def test_late_take_over_leaves_a_newer_holder_alone(heat: Heat, fork: Fork, steps: Steps, options: list[str]) -> None:
+    quick, slow = fork(*options), fork(*options)
+    quick.call("limit_rpc")
+    slow.call("limit_rpc")
+    stack = heat.create_stack(quick)
+    row = heat.resource(stack)
+    assert quick.call("resource_update", row.id, {"engine_id": "dead"}, row.atomic_key)
+    slow.call("pause_after_each_life_check")
+    late = slow.begin("needs_retry", row.id)
+    step = steps.next()
+    assert quick.call("needs_retry", row.id)
+    assert heat.resource(stack).status == "FAILED"
+    newer = {"engine_id": quick.call("engine_id"), "status": "IN_PROGRESS"}
+    assert quick.call("resource_update", row.id, newer, heat.resource(stack).atomic_key)
+    held = heat.resource(stack)
+    step.resume()
+    assert late.result(SOON)
+    if heat.resource(stack).engine_id is None:
+        raise HarmError("the newer holder has lost its lock")
+    assert heat.resource(stack) == held
+
+
+@with_control("engine_locks")
+def test_busy_engine_keeps_its_resource(heat: Heat, fork: Fork, steps: Steps, options: list[str]) -> None:
+    engine = fork(*options)
+    stack = engine.call("create_stack", "Test::Paused")
+    step = steps.next()
+    held = heat.resource(stack)
+    assert not engine.call("needs_retry", held.id)
+    engine.call("become_busy")
+    engine.call("needs_retry", held.id)
+    if heat.resource(stack).status == "FAILED":
+        raise HarmError("the resource was taken from an engine that still works on it")
+    step.resume()
+    heat.await_stack(stack, "CREATE")
+
+
+@with_control("engine_locks")
+def test_busy_engine_keeps_its_stack_lock(heat: Heat, fork: Fork, options: list[str]) -> None:
+    engine = fork(*options)
+    stack = heat.create_stack(engine)
+    engine.call("lock_stack", stack, engine.call("engine_id"))
+    assert not can_lock(engine, stack)
+    engine.call("become_busy")
+    if can_lock(engine, stack):
+        raise HarmError("the stack was taken from a living engine")
+
+
+def can_lock(engine: Worker, stack: str) -> bool:
+    try:
+        engine.call("lock_stack", stack, "another-engine")
+    except CallError as error:
+        if not str(error).startswith("ActionInProgress"):
+            raise
+        return False
+    return True
+
+
+def test_operation_waits_for_the_lock_of_a_killed_engine_and_then_continues(
+    heat: Heat, fork: Fork, steps: Steps, locks: tenure.Tenure
 ) -> None:
-    killed = fork(TAKE_OVER)
+    killed, other = fork("engine_locks", session_ttl="600"), fork("engine_locks")
     stack = killed.call("create_stack", "Test::Paused")
     steps.next()
     killed.kill()
-    engine.call("delete_stack", stack)
+    held = heat.resource(stack)
+    other.call("limit_rpc")
+    other.call("pause_after_each_life_check")
+    other.call("delete_stack", stack)
+    steps.next().resume()
+    second_check = steps.next()
+    assert heat.resource(stack).engine_id == held.engine_id
+    break_lock(locks, f"heat-engine/{held.engine_id}")
+    second_check.resume()
     heat.await_stack(stack, "DELETE")
+    assert "Worker went down during resource DELETE" in heat.events(stack)
 
 
-@pytest.mark.parametrize("plugins", [[], [TAKE_OVER]], ids=["without the plugin", "with it"])
-def test_late_take_over_removes_the_next_lock_only_without_the_plugin(
-    heat: Heat, engine: Worker, fork: Callable[..., Worker], steps: Steps, resources: Rows, plugins: list[str]
-) -> None:
+def test_nothing_is_taken_over_while_tenure_is_down(heat: Heat, fork: Fork, start: Callable[..., Server]) -> None:
+    server = start()
+    engine = fork("engine_locks", url=server.url, api_key=KEY, session_ttl="600")
+    engine.call("limit_rpc")
     stack = heat.create_stack(engine)
     row = heat.resource(stack)
     assert engine.call("resource_update", row.id, {"engine_id": "dead"}, row.atomic_key)
-    slow = fork(*plugins)
-    slow.call("pause_after_each_rpc")
-    late = slow.begin("needs_retry", row.id)
-    step = steps.next()
+    server.stop()
     assert engine.call("needs_retry", row.id)
-    assert heat.resource(stack).status == "FAILED"
-    with resources.lock(row.id) as locked:
-        step.resume()
-        assert late.result(SOON)
-        assert (heat.resource(stack).engine_id is not None) == bool(plugins)
-        with contextlib.suppress(tenure.LockLostError):
-            locked.release()
+    assert heat.resource(stack).engine_id == "dead"
+    server.start()
+    assert engine.call("needs_retry", row.id)
+    assert heat.resource(stack).engine_id is None
+
+
+def test_generator_lists_the_options(environment: Environment, tmp_path: Path) -> None:
+    sample = environment.run("python -m oslo_config.generator --namespace tenure.heat", tmp_path)
+    assert "#engine_locks = false" in sample
 
 
 def test_metadata_ends_a_row_lock(heat: Heat, engine: Worker, resources: Rows) -> None:
@@ -222,20 +311,23 @@ def test_metadata_ends_a_row_lock(heat: Heat, engine: Worker, resources: Rows) -
     assert "signal" in heat.resource(stack).rsrc_metadata
 
 
-def test_engines_hold_locks_and_end_without_them(
-    heat: Heat, environment: Environment, fork: Callable[..., Worker], locks: tenure.Tenure
+def test_each_worker_of_heat_engine_holds_a_lock_and_ends_without_it(
+    heat: Heat, environment: Environment, start: Callable[..., Server]
 ) -> None:
-    def running() -> set[str]:
-        return {one["name"] for one in locks.call("GET", "/v1/locks?prefix=heat-engine/")["locks"]}
+    def running() -> list[str]:
+        return [one["name"] for one in locks.call("GET", "/v1/locks?prefix=heat-engine/")["locks"]]
 
-    other = fork(TAKE_OVER, ENGINES)
-    [known] = running()
-    with Service(environment, SCRIPTS / "heat-engine", "--config-file", heat.settings(TAKE_OVER, ENGINES)):
-        eventually(lambda: len(running()) == 3)
-        name = min(running() - {known})
-        # The default note is `USER@HOST:PID PROGRAM`.
-        worker = psutil.Process(int(locks.why(name)["holders"][0]["note"].split()[0].rpartition(":")[2]))
-        assert other.call("engine_alive", name.removeprefix("heat-engine/"))
-        break_lock(locks, name)
-        eventually(lambda: not worker.is_running())
-        assert not other.call("engine_alive", name.removeprefix("heat-engine/"))
+    server = start("--durability", "memory")
+    with tenure.Tenure(server.url, api_key=KEY) as locks:
+        key = locks.call("POST", "/v1/keys", {"name": "heat", "roles": ["lock"], "prefixes": ["heat-engine/"]})["key"]
+        file = heat.settings("engine_locks", url=server.url, api_key=key)
+        with Service(environment, SCRIPTS / "heat-engine", "--config-file", file):
+            eventually(lambda: len(running()) == 2)
+            name = running()[0]
+            with tenure.Tenure(server.url, api_key=key) as as_engine:
+                assert as_engine.lock(name).locked()
+            # The default note is `USER@HOST:PID PROGRAM`.
+            worker = psutil.Process(int(locks.why(name)["holders"][0]["note"].split()[0].rpartition(":")[2]))
+            break_lock(locks, name)
+            eventually(lambda: not worker.is_running())
+            eventually(lambda: len(set(running()) - {name}) == 2)

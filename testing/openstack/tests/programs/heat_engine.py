@@ -4,14 +4,15 @@ from oslo_service import backend
 
 backend.init_backend(backend.BackendType.THREADING)
 
+import threading
 import uuid
-from types import SimpleNamespace
+from collections.abc import Callable
 from typing import Any
 
 import steps
 from heat.common import context, messaging, service_utils
 from heat.db import api as db
-from heat.engine import check_resource, resources, service
+from heat.engine import check_resource, resources, service, stack_lock
 from heat.engine.resources.openstack.heat.none_resource import NoneResource
 from heat.objects.resource import Resource
 from heat.rpc import api, listener_client
@@ -57,23 +58,42 @@ def update_metadata(resource_id: int) -> None:
 def needs_retry(resource_id: int) -> bool:
     """What another engine does after it could not lock a resource."""
     check = check_resource.CheckResource("another-engine", None, None, None, None)
-    resource = SimpleNamespace(id=resource_id, action="CREATE", FAILED="FAILED", state_set=lambda *_: None)
+    # The resource has only weak references to the others.
+    resource, *_stack = check_resource.load_resource(request(), resource_id, {}, None, False)
     return bool(check._stale_resource_needs_retry(request(), resource, None))
 
 
-def pause_after_each_rpc() -> None:
-    is_alive = listener_client.EngineListenerClient.is_alive
+def pause_after_each_life_check() -> None:
+    def with_pause(is_alive: Callable[..., bool]) -> Callable[..., bool]:
+        def ask_and_pause(*arguments: object) -> bool:
+            response = is_alive(*arguments)
+            steps.pause()
+            return response
 
-    def ask_and_pause(*arguments: object) -> bool:
-        response = bool(is_alive(*arguments))
-        steps.pause()
-        return response
+        return ask_and_pause
 
-    listener_client.EngineListenerClient.is_alive = ask_and_pause
+    listener_client.EngineListenerClient.is_alive = with_pause(listener_client.EngineListenerClient.is_alive)
+    # The copied plugins ask this function, and send no RPC.
+    service_utils.engine_alive = with_pause(service_utils.engine_alive)
 
 
-def engine_alive(engine_id: str) -> bool:
-    return bool(service_utils.engine_alive(request(), engine_id))
+def become_busy() -> None:
+    """From now on, the RPC that asks whether it is alive gets no response in time."""
+    engines[0].listener.listening = lambda _: threading.Event().wait()
+    limit_rpc()
+
+
+def limit_rpc() -> None:
+    """Shortens the wait for a response that will not come."""
+    cfg.CONF.set_override("engine_life_check_timeout", 1)
+
+
+def lock_stack(stack_id: str, engine_id: str) -> None:
+    stack_lock.StackLock(request(), stack_id, engine_id).acquire()
+
+
+def engine_id() -> str:
+    return str(engines[0].engine_id)
 
 
 fork_workers(
@@ -83,6 +103,9 @@ fork_workers(
     resource_update,
     update_metadata,
     needs_retry,
-    pause_after_each_rpc,
-    engine_alive,
+    pause_after_each_life_check,
+    become_busy,
+    limit_rpc,
+    lock_stack,
+    engine_id,
 )
