@@ -1,343 +1,438 @@
-"""The page's mechanism driver, loaded by Neutron's ML2 on MariaDB, beside a plain one that shows each race."""
+"""`tenure.neutron`, loaded by Neutron's ML2.
+
+A test with `@with_control` also runs with Tenure taken out of the driver, and must then fail with the given result.
+The other tests show what the driver does, and do not claim that it needs Tenure for that.
+"""
 
 import contextlib
+import itertools
 import shutil
-import sys
-import threading
-from collections import defaultdict
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from pathlib import Path
+from dataclasses import dataclass
 from typing import Any
 
 import pytest
-from conftest import SOON, eventually
+from conftest import KEY, SOON, Server, eventually
 
 import tenure
-from calls import Listener
-from harness.databases import MariaDb
-from page import block, save
-from services import PROGRAMS, SCRIPTS, Environment, Service, Worker, create_database
+from harness.databases import MariaDb, Postgres
+from neutron_setup import Api, Controller, Neutron, fork
+from page import ROOT, block
+from services import PROGRAMS, SCRIPTS, Environment, Service
 
-SETTINGS = """
-[DEFAULT]
-core_plugin = ml2
-auth_strategy = noauth
-api_paste_config = {prefix}/etc/neutron/api-paste.ini
-transport_url = fake:/
-state_path = {directory}
-notify_nova_on_port_status_changes = false
-notify_nova_on_port_data_changes = false
-[database]
-connection = mysql+pymysql://{database}
-[oslo_concurrency]
-lock_path = {directory}
-"""
+# 0.2.0, whose manual had a driver to copy.
+RELEASE_WITH_RECIPE = "d57079c4"
+
+with_control = pytest.mark.parametrize("pair", ["built-in", "postgres", "control"], indirect=True)
+with_postgres = pytest.mark.parametrize("pair", ["built-in", "postgres"], indirect=True)
 
 
-class Delay:
-    """Stops a request at one point, until the test resumes it."""
+@dataclass
+class Pair:
+    """Two workers, and the URL of their Tenure. The control has none."""
 
-    def __init__(self) -> None:
-        self.is_reached, self.is_resumed = threading.Event(), threading.Event()
+    first: Api
+    second: Api
+    url: str | None
 
-
-class Controller:
-    """Stores networks and ports. It rejects a port whose network it does not know, and checks no token."""
-
-    def __init__(self) -> None:
-        self.objects: dict[str, dict[str, Any]] = {}
-        self.tokens: dict[str, list[int]] = defaultdict(list)
-        self.failing: set[str] = set()
-        self.delays: dict[str, Delay] = {}
-
-    def reach(self, point: str) -> None:
-        if delay := self.delays.pop(point, None):
-            delay.is_reached.set()
-            delay.is_resumed.wait(SOON)
-        if point in self.failing:
-            raise ConnectionError("the controller is away")
-
-    def put(self, kind: str, value: dict[str, Any], token: int) -> None:
-        self.reach(f"put {kind}")
-        if kind == "port" and value["network_id"] not in self.objects:
-            raise LookupError("no such network")
-        self.objects[value["id"]] = value
-        self.tokens[value["id"]].append(token)
-
-    def delete(self, kind: str, id: str, token: int) -> None:
-        self.reach(f"delete {kind}")
-        self.objects.pop(id, None)
-        self.tokens[id].append(token)
-
-    @contextlib.contextmanager
-    def delaying(self, point: str, begin: Callable[[], Future[Any]]) -> Iterator[Future[Any]]:
-        """Begins a request, which stays at this point during the block. It has ended after the block."""
-        self.delays[point] = delay = Delay()
-        response = begin()
-        try:
-            assert delay.is_reached.wait(SOON)
-            yield response
-        finally:
-            delay.is_resumed.set()
-        response.exception(SOON)
+    def expect(self, result: object, correct: object, *, control: object) -> None:
+        assert control != correct
+        assert result == (correct if self.url else control)
 
 
-class Api:
-    """The API of one worker."""
+@pytest.fixture(scope="module")
+def neutron(environment: Environment, mariadb: MariaDb, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Neutron]:
+    """The copied driver is installed, too."""
+    directory = tmp_path_factory.mktemp("neutron")
+    for name in ("ordered_driver.py", "pyproject.toml"):
+        (directory / name).write_text(environment.run(f"git show {RELEASE_WITH_RECIPE}:docs/openstack/{name}", ROOT))
+    shutil.copy(PROGRAMS / "controller.py", directory)
+    environment.run("pip install .", directory)
+    with contextlib.ExitStack() as cleanup:
+        yield Neutron(cleanup, environment, mariadb, directory)
 
-    def __init__(self, worker: Worker) -> None:
-        self.worker = worker
 
-    def begin_create(self, kind: str, **fields: str) -> Future[Any]:
-        return self.worker.begin("request", "POST", f"{kind}s", {kind: {"project_id": "project", **fields}})
+@pytest.fixture(autouse=True)
+def controller(neutron: Neutron) -> Controller:
+    neutron.clear()
+    return neutron.controller
 
-    def begin_rename(self, kind: str, id: str, name: str) -> Future[Any]:
-        return self.worker.begin("request", "PUT", f"{kind}s/{id}", {kind: {"name": name}})
 
-    def begin_delete(self, kind: str, id: str) -> Future[Any]:
-        return self.worker.begin("request", "DELETE", f"{kind}s/{id}")
+@pytest.fixture(scope="module")
+def service(neutron: Neutron) -> Iterator[Service]:
+    with neutron.start() as service:
+        yield service
 
-    def create(self, kind: str, **fields: str) -> str:
-        code, body = self.begin_create(kind, **fields).result(SOON)
-        assert code == 201, body
-        return str(body[kind]["id"])
 
-    def create_port(self) -> str:
-        return self.create("port", network_id=self.create("network"))
+@pytest.fixture(scope="module")
+def pairs(service: Service, server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Pair]]:
+    with contextlib.ExitStack() as cleanup:
 
-    def find(self, kind: str, name: str) -> list[dict[str, Any]]:
-        return list(self.worker.call("request", "GET", f"{kind}s?name={name}")[1][f"{kind}s"])
+        def fork_pair(url: str | None) -> Pair:
+            first, second = (cleanup.enter_context(fork(service, has_tenure=bool(url), url=url)) for _ in range(2))
+            return Pair(first, second, url)
+
+        postgres = Server(cleanup, tmp_path_factory.mktemp("postgres"), f"--store={Postgres(cleanup).url}")
+        postgres.start()
+        yield {"built-in": fork_pair(server.url), "postgres": fork_pair(postgres.url), "control": fork_pair(None)}
+
+
+@pytest.fixture
+def pair(request: pytest.FixtureRequest, pairs: dict[str, Pair]) -> Pair:
+    return pairs[getattr(request, "param", "built-in")]
+
+
+@pytest.fixture
+def api(pair: Pair) -> Api:
+    return pair.first
+
+
+@pytest.fixture(scope="module")
+def copied(neutron: Neutron) -> Iterator[Api]:
+    """A worker with the copied driver."""
+    with neutron.start("[ml2]\nmechanism_drivers = ordered") as service, fork(service) as api:
+        yield api
 
 
 def status(response: Future[Any]) -> int:
     return int(response.result(SOON)[0])
 
 
-@pytest.fixture(scope="module")
-def shared_controller() -> Controller:
-    return Controller()
+def race(controller: Controller, point: str, slow: Callable[[], Future[Any]], fast: Callable[[], Future[Any]]) -> None:
+    """Holds one call at a point until a second request has ended, or waits for it."""
+    with controller.delaying(point, slow) as first:
+        controller.reached.clear()
+        second = fast()
+        eventually(lambda: second.done() or "wait" in controller.reached)
+    assert first.result() is None or status(first) < 300
+    assert status(second) < 300
 
 
-@pytest.fixture
-def controller(shared_controller: Controller) -> Iterator[Controller]:
-    yield shared_controller
-    shared_controller.failing.clear()
+def race_renames(controller: Controller, point: str, port: str, slow: Api, fast: Api) -> None:
+    race(
+        controller,
+        point,
+        lambda: slow.begin_rename("port", port, "old"),
+        lambda: fast.begin_rename("port", port, "new"),
+    )
 
 
-@pytest.fixture(scope="module")
-def variables(
-    environment: Environment, mariadb: MariaDb, shared_controller: Controller, tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[dict[str, str]]:
-    """Installs the driver, and creates Neutron's tables. Returns the variables for its services."""
-    directory = tmp_path_factory.mktemp("neutron")
-    save("ordered_driver.py", directory)
-    save("pyproject.toml", directory)
-    shutil.copy(PROGRAMS / "controller.py", directory)
-    environment.run("pip install .", directory)
-    database = create_database(mariadb, "neutron")
-    (directory / "neutron.conf").write_text(SETTINGS.format(prefix=sys.prefix, directory=directory, database=database))
-    (directory / "ml2_conf.ini").write_text(block("[ml2]"))
-    environment.run(f"{SCRIPTS}/neutron-db-manage --config-file neutron.conf upgrade heads", directory)
-    with Listener(shared_controller.reach, shared_controller.put, shared_controller.delete) as listener:
-        threading.Thread(target=listener.serve_forever).start()
-        yield {
-            "OS_NEUTRON_CONFIG_DIR": str(directory),
-            "OS_NEUTRON_CONFIG_FILES": "neutron.conf;ml2_conf.ini",
-            "CONTROLLER_PORT": str(listener.port),
-        }
-        listener.shutdown()
+def has_converged(api: Api, controller: Controller) -> bool:
+    wanted = {one["id"]: (one["name"], one["revision_number"]) for one in api.all("network") + api.all("port")}
+    return wanted == {id: (one["name"], one["revision_number"]) for id, one in controller.objects.copy().items()}
 
 
-@pytest.fixture(scope="module")
-def service(environment: Environment, variables: dict[str, str]) -> Iterator[Service]:
-    with Service(environment, PROGRAMS / "neutron_server.py", **variables) as service:
-        yield service
+# What Tenure prevents.
 
 
-@pytest.fixture(scope="module")
-def ordered(service: Service) -> Iterator[tuple[Api, Api]]:
-    """Two workers with the driver of the page."""
-    with service.fork() as first, service.fork() as second:
-        yield Api(first), Api(second)
+@with_control
+def test_slow_update_does_not_overwrite_a_later_one(pair: Pair, controller: Controller) -> None:
+    port = pair.first.create_port()
+    race_renames(controller, "put port", port, pair.first, pair.second)
+    pair.expect(controller.objects[port]["name"], "new", control="old")
 
 
-@pytest.fixture(scope="module")
-def plain(
-    environment: Environment, variables: dict[str, str], tmp_path_factory: pytest.TempPathFactory
-) -> Iterator[tuple[Api, Api]]:
-    """Two workers in which the plain driver replaces it."""
-    directory = tmp_path_factory.mktemp("plain")
-    shutil.copy(PROGRAMS / "plain_driver.py", directory / "ordered_driver.py")
-    service = Service(environment, PROGRAMS / "neutron_server.py", PYTHONPATH=str(directory), **variables)
-    with service, service.fork() as first, service.fork() as second:
-        yield Api(first), Api(second)
+@with_control
+def test_threads_of_one_worker_keep_the_order(pair: Pair, controller: Controller) -> None:
+    port = pair.first.create_port()
+    race_renames(controller, "put port", port, pair.first, pair.first)
+    pair.expect(controller.objects[port]["name"], "new", control="old")
 
 
-@pytest.fixture(params=[False, True], ids=["plain", "ordered"])
-def is_ordered(request: pytest.FixtureRequest) -> bool:
-    return bool(request.param)
+@with_control
+def test_slow_creation_does_not_overwrite_an_update(pair: Pair, controller: Controller) -> None:
+    race(
+        controller,
+        "put network",
+        lambda: pair.first.begin_create("network", name="old"),
+        lambda: pair.second.begin_rename("network", pair.second.all("network")[0]["id"], "new"),
+    )
+    pair.expect([network["name"] for network in controller.objects.values()], ["new"], control=["old"])
 
 
-@pytest.fixture
-def workers(request: pytest.FixtureRequest, is_ordered: bool) -> tuple[Api, Api]:
-    found: tuple[Api, Api] = request.getfixturevalue("ordered" if is_ordered else "plain")
-    return found
+@with_control
+def test_slow_creation_does_not_restore_a_deleted_network(pair: Pair, controller: Controller) -> None:
+    race(
+        controller,
+        "put network",
+        lambda: pair.first.begin_create("network"),
+        lambda: pair.second.begin_delete("network", pair.second.all("network")[0]["id"]),
+    )
+    pair.expect(len(controller.objects), 0, control=1)
 
 
-@pytest.fixture
-def name(tmp_path: Path) -> str:
-    """A name that no other test uses."""
-    return tmp_path.name
+@with_control
+def test_slow_update_does_not_restore_a_deleted_port(pair: Pair, controller: Controller) -> None:
+    port = pair.first.create_port()
+    race(
+        controller,
+        "put port",
+        lambda: pair.first.begin_rename("port", port, "old"),
+        lambda: pair.second.begin_delete("port", port),
+    )
+    pair.expect(port in controller.objects, False, control=True)
 
 
-def test_status_of_a_network_that_the_controller_does_not_know(
-    workers: tuple[Api, Api], controller: Controller, name: str, is_ordered: bool
+@with_control
+def test_subscriber_gets_the_changes_of_a_port_in_commit_order(
+    pair: Pair, controller: Controller, cleanup: contextlib.ExitStack
 ) -> None:
-    first, second = workers
-    with controller.delaying("put network", lambda: first.begin_create("network", name=name)) as creation:
-        [network] = second.find("network", name)
-        assert network["id"] not in controller.objects
-        assert network["status"] == ("BUILD" if is_ordered else "ACTIVE")
-    [network] = second.find("network", name)
-    assert network["status"] == "ACTIVE"
-    assert creation.result()[1]["network"]["revision_number"] == network["revision_number"]
+    port = pair.first.create_port()
+    controller.notifications.clear()
+    values = (value for value in controller.notifications if value["id"] == port)
+    if pair.url:
+        locks = cleanup.enter_context(tenure.Tenure(pair.url, api_key=KEY))
+        changes = cleanup.enter_context(locks.changes(kind="resource"))
+        values = (change.value for change in changes if (change.name, change.action) == (port, "ACTIVE"))
+    race_renames(controller, "stored port", port, pair.first, pair.second)
+    pair.expect([value["name"] for value in itertools.islice(values, 2)], ["old", "new"], control=["new", "old"])
 
 
-def test_port_overtakes_its_network(
-    workers: tuple[Api, Api], controller: Controller, name: str, is_ordered: bool
+@with_control
+def test_repair_does_not_overwrite_a_later_update(pair: Pair, controller: Controller) -> None:
+    port = pair.first.create("port", network_id=pair.first.create("network"), name="old")
+    del controller.objects[port]
+    race(
+        controller,
+        "put port",
+        lambda: pair.first.worker.begin("repair"),
+        lambda: pair.second.begin_rename("port", port, "new"),
+    )
+    pair.expect(controller.objects[port]["name"], "new", control="old")
+
+
+@with_control
+def test_one_worker_at_a_time_repairs(pair: Pair, controller: Controller) -> None:
+    with controller.delaying("list network", lambda: pair.first.worker.begin("repair")):
+        pair.second.repair()
+    pair.expect(controller.reached.count("list network"), 1, control=2)
+
+
+# What a request does.
+
+
+def test_network_shows_build_until_the_controller_has_it(api: Api, controller: Controller) -> None:
+    with controller.delaying("put network", lambda: api.begin_create("network")) as creation:
+        assert api.statuses() == ["BUILD"]
+    assert api.statuses() == ["ACTIVE"]
+    assert creation.result()[1]["network"]["revision_number"] == api.all("network")[0]["revision_number"]
+
+
+def test_network_shows_deleting_in_neutron_and_then_in_tenure(
+    api: Api, controller: Controller, environment: Environment
 ) -> None:
-    first, second = workers
-    with controller.delaying("commit network", lambda: first.begin_create("network", name=name)) as creation:
-        [network] = second.find("network", name)
-        assert status(second.begin_create("port", network_id=network["id"])) == (201 if is_ordered else 500)
+    network = api.create("network")
+    api.create("port", network_id=network, device_owner="network:dhcp")
+    with controller.delaying("delete port", lambda: api.begin_delete("network", network)) as deletion:
+        assert status(api.begin_rename("network", network, "new")) == 200
+        assert api.statuses() == ["DELETING"]
+        assert "DELETING" in environment.run(block("tenure resource ls", "neutron.md"), ROOT)
+    assert (status(deletion), controller.objects) == (204, {})
+
+    network = api.create("network")
+    with controller.delaying("delete network", lambda: api.begin_delete("network", network)):
+        assert api.statuses() == []
+        assert "DELETING" in environment.run(f"tenure resource ls network | grep {network}", ROOT)
+
+
+def test_network_in_use_stays_active(api: Api) -> None:
+    api.create_port()
+    assert status(api.begin_delete("network", api.all("network")[0]["id"])) == 409
+    assert api.statuses() == ["ACTIVE"]
+
+
+def test_port_that_overtakes_its_network_sends_it_first(api: Api, controller: Controller) -> None:
+    with controller.delaying("after_create network", lambda: api.begin_create("network")) as creation:
+        api.create("port", network_id=api.all("network")[0]["id"])
     assert status(creation) == 201
+    assert has_converged(api, controller)
 
 
-def test_deletion_overtakes_the_creation(
-    workers: tuple[Api, Api], controller: Controller, name: str, is_ordered: bool, locks: tenure.Tenure
-) -> None:
-    first, second = workers
-    with controller.delaying("commit network", lambda: first.begin_create("network", name=name)):
-        [network] = second.find("network", name)
-        assert status(second.begin_delete("network", network["id"])) == 204
-    assert (network["id"] in controller.objects) != is_ordered
-    assert locks.resources("network").get(network["id"]) is None
+@with_postgres
+def test_late_request_sends_the_present_state_with_a_higher_token(api: Api, controller: Controller) -> None:
+    port = api.create_port()
+    race_renames(controller, "after_update port", port, api, api)
+    assert controller.objects[port]["name"] == "new"
+    with controller.delaying("after_update port", lambda: api.begin_rename("port", port, "late")):
+        assert status(api.begin_delete("port", port)) == 204
+    assert port not in controller.objects
+    assert [earlier < later for earlier, later in itertools.pairwise(controller.tokens[port])] == [True] * 4
 
 
-def test_update_overtakes_an_earlier_one(workers: tuple[Api, Api], controller: Controller, is_ordered: bool) -> None:
-    first, second = workers
-    port = first.create_port()
-    with controller.delaying("commit port", lambda: first.begin_rename("port", port, "old")):
-        assert status(second.begin_rename("port", port, "new")) == 200
-    assert controller.objects[port]["name"] == ("new" if is_ordered else "old")
-
-
-def test_update_overtakes_the_creation(
-    workers: tuple[Api, Api], controller: Controller, name: str, is_ordered: bool
-) -> None:
-    first, second = workers
-    network = first.create("network")
-    with controller.delaying("commit port", lambda: first.begin_create("port", network_id=network, name=name)) as late:
-        [port] = second.find("port", name)
-        assert status(second.begin_rename("port", port["id"], "new")) == 200
-    assert status(late) == 201
-    assert controller.objects[port["id"]]["name"] == ("new" if is_ordered else name)
-
-
-def test_deletion_overtakes_an_update(workers: tuple[Api, Api], controller: Controller, is_ordered: bool) -> None:
-    first, second = workers
-    port = first.create_port()
-    with controller.delaying("commit port", lambda: first.begin_rename("port", port, "late")):
-        assert status(second.begin_delete("port", port)) == 204
-    assert (port in controller.objects) != is_ordered
-
-
-def test_update_waits_for_a_slow_call_to_the_controller(
-    ordered: tuple[Api, Api], controller: Controller, name: str, locks: tenure.Tenure
-) -> None:
-    first, second = ordered
-    port = first.create_port()
-    with controller.delaying("put port", lambda: first.begin_rename("port", port, "old")):
-        waiting = second.begin_rename("port", port, name)
-        eventually(lambda: second.find("port", name))
-        # Real time: a resource has no queue that would show the waiting request.
-        with pytest.raises(TimeoutError):
-            waiting.result(2)
-        assert [one.id for one in locks.resources("port").list(status="UPDATING")] == [port]
-    assert status(waiting) == 200
-    assert controller.objects[port]["name"] == name
-    assert status(first.begin_delete("port", port)) == 204
-    assert len(controller.tokens[port]) == 4
-    assert controller.tokens[port] == sorted(set(controller.tokens[port]))
-
-
-def test_late_update_leaves_a_network_that_is_being_deleted(
-    ordered: tuple[Api, Api], controller: Controller, name: str, locks: tenure.Tenure
-) -> None:
-    first, second = ordered
-    network = first.create("network")
+def test_late_update_leaves_a_network_that_is_being_deleted(api: Api, controller: Controller) -> None:
+    network = api.create("network")
     with contextlib.ExitStack() as deleting:
-        with controller.delaying("commit network", lambda: first.begin_rename("network", network, name)) as late:
-            deleting.enter_context(
-                controller.delaying("delete network", lambda: second.begin_delete("network", network))
-            )
+        with controller.delaying("after_update network", lambda: api.begin_rename("network", network, "late")) as late:
+            deleting.enter_context(controller.delaying("delete network", lambda: api.begin_delete("network", network)))
         assert status(late) == 200
-    assert network not in controller.objects
-    assert locks.resources("network").get(network) is None
+    assert controller.objects == {}
 
 
-def test_failed_bulk_creation_leaves_nothing(
-    ordered: tuple[Api, Api], controller: Controller, name: str, locks: tenure.Tenure
-) -> None:
-    first, _ = ordered
-    body = {"networks": [{"project_id": "project", "name": name}] * 2}
-    controller.failing.add("put network")
-    with controller.delaying(
-        "put network", lambda: first.worker.begin("request", "POST", "networks", body)
-    ) as creation:
-        networks = first.find("network", name)
-    assert status(creation) == 500
-    assert first.find("network", name) == []
+def test_failed_bulk_creation_leaves_nothing(api: Api, controller: Controller, locks: tenure.Tenure) -> None:
+    body = {"networks": [{"project_id": "project"}] * 2}
+    controller.failing.add("stored network")
+    with controller.delaying("put network", lambda: api.worker.begin("request", "POST", "networks", body)) as creation:
+        networks = api.all("network")
+    assert (status(creation), api.all("network"), controller.objects) == (500, [], {})
     assert [locks.resources("network").get(network["id"]) for network in networks] == [None, None]
 
 
-def test_objects_from_before_the_driver_are_changed_and_deleted(
-    plain: tuple[Api, Api], ordered: tuple[Api, Api], controller: Controller
+def test_subscriber_of_the_page_prints_changes_and_deletions(
+    api: Api, url: str, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    changed, deleted = plain[0].create_port(), plain[0].create_port()
-    assert status(ordered[0].begin_rename("port", changed, "new")) == 200
-    assert status(ordered[0].begin_delete("port", deleted)) == 204
-    assert controller.objects[changed]["name"] == "new"
-    assert deleted not in controller.objects
+    ports = []
+
+    def change_and_read(changes: tenure.Events[tenure.Change]) -> Iterator[tenure.Change]:
+        ports.append(api.create_port())
+        assert status(api.begin_delete("port", ports[0])) == 204
+        # The beginning and the end of three operations.
+        return itertools.islice(iter(changes.__next__, None), 6)
+
+    monkeypatch.setenv("TENURE_URL", url)
+    monkeypatch.setenv("TENURE_API_KEY", KEY)
+    monkeypatch.setattr(tenure.Events, "__iter__", change_and_read)
+    exec(block("changes(", "neutron.md"), {})
+    assert capsys.readouterr().out == f"{ports[0]} has revision 1\n{ports[0]} is deleted\n"
 
 
-def test_periodic_worker_repairs_failures_and_the_work_of_killed_processes(
-    environment: Environment,
-    variables: dict[str, str],
-    service: Service,
-    ordered: tuple[Api, Api],
-    controller: Controller,
-    locks: tenure.Tenure,
+def test_wrong_controller_is_rejected_at_the_start(environment: Environment) -> None:
+    code = "from tenure.neutron._driver import Driver; Driver().initialize()"
+    assert "`controller` in [tenure] must name a module" in environment.run(f"! python -c '{code}' 2>&1", ROOT)
+
+
+def test_page_has_the_options_of_the_sample_configuration(environment: Environment) -> None:
+    sample = environment.run("python -m oslo_config.generator --namespace tenure.neutron", ROOT)
+    page = (ROOT / "docs/program/neutron.md").read_text()
+    for name, default in (("wait", 60), ("repair_interval", 30)):
+        assert f"#{name} = {default}\n" in sample
+        assert f"| `{name}` | {default} |" in page
+
+
+# What the repair does.
+
+
+@with_postgres
+def test_repair_sends_what_failed_while_the_controller_was_down(api: Api, controller: Controller) -> None:
+    networks = [api.create("network") for _ in range(2)]
+    ports = [api.create("port", network_id=network) for network in networks]
+    controller.failing |= {f"{call} {kind}" for call in ("put", "delete", "list") for kind in ("network", "port")}
+    assert status(api.begin_rename("port", ports[0], "new")) == 200
+    assert status(api.begin_rename("network", networks[0], "new")) == 500
+    assert status(api.begin_delete("port", ports[1])) == status(api.begin_delete("network", networks[1])) == 204
+    api.repair()
+    assert (has_converged(api, controller), api.statuses()) == (False, ["ERROR"])
+    controller.failing.clear()
+    api.repair()
+    assert (has_converged(api, controller), api.statuses()) == (True, ["ACTIVE"])
+
+
+def test_repair_sends_what_changed_while_tenure_was_down(
+    service: Service, controller: Controller, start: Callable[..., Server]
 ) -> None:
-    api, ports = ordered[0], locks.resources("port")
-    changed, deleted, orphaned = api.create_port(), api.create_port(), api.create_port()
-    controller.failing |= {"put port", "delete port"}
-    with (
-        service.fork() as killed,
-        controller.delaying("put port", lambda: Api(killed).begin_rename("port", orphaned, "new")),
-    ):
-        killed.kill()
+    server = start()
+    with fork(service, url=server.url) as api:
+        changed, deleted = api.create_port(), api.create_port()
+        server.stop()
+        responses = api.begin_rename("port", changed, "new"), api.begin_delete("port", deleted)
+        assert [status(one) for one in (*responses, api.begin_create("network"))] == [200, 204, 500]
+        assert (controller.objects[changed]["name"], deleted in controller.objects) == ("", True)
+        server.start()
+        api.repair()
+        assert has_converged(api, controller)
+
+
+@with_postgres
+def test_repair_finishes_the_work_of_a_killed_worker(service: Service, pair: Pair, controller: Controller) -> None:
+    api = pair.first
+    changed, deleted = api.create_port(), api.create_port()
+    with fork(service, url=pair.url, session_ttl=5) as killed:
+        controller.failing |= {"put port", "delete port"}
+        with (
+            controller.delaying("after_create network", lambda: killed.begin_create("network")),
+            controller.delaying("put port", lambda: killed.begin_rename("port", changed, "new")),
+            controller.delaying("delete port", lambda: killed.begin_delete("port", deleted)),
+        ):
+            killed.worker.kill()
+    with tenure.Tenure(pair.url, api_key=KEY) as locks:
+        eventually(lambda: {changed, deleted} <= {one.id for one in locks.resources("port").list() if one.is_orphaned})
+    controller.failing.clear()
+    assert (controller.objects[changed]["name"], deleted in controller.objects) == ("", True)
+    api.repair()
+    assert (has_converged(api, controller), api.statuses()) == (True, ["ACTIVE"] * 3)
+
+
+def test_repair_corrects_a_controller_that_has_old_data_and_then_sends_nothing(
+    api: Api, controller: Controller
+) -> None:
+    changed, deleted = api.create_port(), api.create_port()
+    backup = controller.objects.copy()
     assert status(api.begin_rename("port", changed, "new")) == 200
     assert status(api.begin_delete("port", deleted)) == 204
-    listed = environment.run("tenure resource ls port", Path()).splitlines()
-    assert [any(port in line and "ERROR" in line for line in listed) for port in (changed, deleted)] == [True, True]
+    api.create("subnet", network_id=backup[changed]["network_id"], cidr="10.0.0.0/24", ip_version="4")
+    api.create_port()
+    controller.objects = backup
+    api.repair()
+    assert has_converged(api, controller)
+    controller.reached.clear()
+    api.repair()
+    assert set(controller.reached) == {"list network", "list port"}
 
-    failed = ports.get(changed)
-    with Service(environment, SCRIPTS / "neutron-periodic-workers", **variables):
-        eventually(lambda: (now := ports.get(changed)) and now != failed and now.status == "ERROR")
+
+def test_repair_keeps_a_port_that_is_created_during_the_comparison(api: Api, controller: Controller) -> None:
+    with controller.delaying("list port", lambda: api.worker.begin("repair")):
+        port = api.create_port()
+    assert port in controller.objects
+
+
+def test_second_round_resets_the_status_after_a_failed_deletion(api: Api, controller: Controller) -> None:
+    controller.failing.add("precommit_delete network")
+    assert status(api.begin_delete("network", api.create("network"))) == 500
+    for expected in ("DELETING", "ACTIVE"):
+        api.repair()
+        assert api.statuses() == [expected]
+
+
+def test_periodic_worker_continues_after_a_failed_round(
+    neutron: Neutron, api: Api, controller: Controller, start: Callable[..., Server]
+) -> None:
+    api.create_port()
+    controller.reset()
+    controller.failing.add("list network")
+    # A server of its own, because the worker is killed at the end, perhaps with the lock.
+    with neutron.start(f"[tenure]\nrepair_interval = 1\nurl = {start().url}", SCRIPTS / "neutron-periodic-workers"):
+        eventually(lambda: controller.reached.count("list network") > 1)
         controller.failing.clear()
-        eventually(lambda: ports.get(deleted) is None)
-        eventually(lambda: {changed, orphaned} <= {port.id for port in ports.list(status="ACTIVE")})
-    assert [controller.objects[port]["name"] for port in (changed, orphaned)] == ["new", "new"]
-    assert deleted not in controller.objects
+        eventually(lambda: len(controller.objects) == 2)
+    assert has_converged(api, controller)
+
+
+# Beside copies of the driver in the manual of 0.2.0.
+
+
+@pytest.mark.parametrize("pair", ["built-in", "control"], indirect=True)
+def test_worker_waits_for_one_with_the_copied_driver(pair: Pair, copied: Api, controller: Controller) -> None:
+    port = copied.create_port()
+    race_renames(controller, "put port", port, copied, pair.first)
+    pair.expect(controller.objects[port]["name"], "new", control="old")
+
+
+def test_copied_driver_changes_and_deletes_objects_of_the_new_one(
+    api: Api, copied: Api, controller: Controller
+) -> None:
+    port = api.create_port()
+    race_renames(controller, "put port", port, api, copied)
+    assert controller.objects[port]["name"] == "new"
+    assert status(copied.begin_delete("port", port)) == 204
+    assert has_converged(api, controller)
+
+
+def test_each_driver_repairs_the_failures_of_the_other(api: Api, copied: Api, controller: Controller) -> None:
+    for failing, repairing in ((api, copied), (copied, api)):
+        changed, deleted = failing.create_port(), failing.create_port()
+        controller.failing |= {"put port", "delete port"}
+        assert status(failing.begin_rename("port", changed, "new")) == 200
+        assert status(failing.begin_delete("port", deleted)) == 204
+        controller.failing.clear()
+        repairing.repair()
+        assert has_converged(api, controller)

@@ -1,14 +1,24 @@
 """The client for the controller that the tests run."""
 
 import os
+from collections.abc import Iterator
 from typing import Any
 
 from calls import call
 
-
-def put(kind: str, value: dict[str, Any], token: int | None) -> None:
-    call(int(os.environ["CONTROLLER_PORT"]), "put", kind, value, token)
+PORT = int(os.environ["CONTROLLER_PORT"])
 
 
-def delete(kind: str, id: str, token: int | None) -> None:
-    call(int(os.environ["CONTROLLER_PORT"]), "delete", kind, id, token)
+def put(kind: str, value: dict[str, Any], token: int) -> None:
+    call(PORT, "put", kind, value, token)
+
+
+def delete(kind: str, id: str, token: int) -> None:
+    call(PORT, "delete", kind, id, token)
+
+
+def revisions(kind: str) -> Iterator[tuple[str, int]]:
+    after = ""
+    while page := call(PORT, "page", kind, after):
+        yield from page
+        after = page[-1][0]

@@ -1,0 +1,105 @@
+"""The settings, and the methods that ML2 calls."""
+
+import contextlib
+import logging
+import pkgutil
+from collections.abc import Iterator
+from typing import Any
+
+from neutron.worker import PeriodicWorker
+from neutron_lib.callbacks import events, priority_group, registry, resources
+from neutron_lib.context import get_admin_context
+from neutron_lib.db.api import CONTEXT_READER
+from neutron_lib.exceptions import NetworkInUse
+from neutron_lib.plugins.ml2.api import MechanismDriver
+
+from tenure import _oslo
+from tenure.neutron import Controller, _database, _repair
+from tenure.neutron._sender import Sender, SharedClient
+
+log = logging.getLogger("tenure")
+
+OPTIONS = [
+    _oslo.cfg.StrOpt("controller", help="The calls to the controller, as `module` or `module:object`."),
+    _oslo.cfg.IntOpt("wait", default=60, min=0, help="Seconds that a request waits for others on the same object."),
+    _oslo.cfg.IntOpt("repair_interval", default=30, min=1, help="Seconds from one round of the repair to the next."),
+]
+
+
+def list_options() -> list[tuple[str, list[Any]]]:
+    """For `oslo-config-generator`."""
+    return [(_oslo.GROUP, [*_oslo.OPTIONS, *OPTIONS])]
+
+
+class Driver(MechanismDriver):  # type: ignore[misc]
+    def initialize(self) -> None:
+        self._settings = _oslo.register(OPTIONS)
+        self._controller = _load_controller(self._settings.controller)
+        self._client = SharedClient(_oslo.connect)
+        self._deleting: set[str] = set()
+        # After the callback that removes the unused ports of an external network.
+        priority = priority_group.PRIORITY_DEFAULT + 1
+        registry.subscribe(_show_deleting, resources.NETWORK, events.BEFORE_DELETE, priority)
+
+    def get_workers(self) -> list[Any]:
+        return [PeriodicWorker(self.repair, self._settings.repair_interval, initial_delay=0, desc="Tenure's repair")]
+
+    def create_network_precommit(self, context: Any) -> None:
+        _database.change_status_in(context.plugin_context, context.current["id"], ["ACTIVE"], "BUILD")
+
+    def update_network_postcommit(self, context: Any) -> None:
+        with self._sender(self._settings.wait) as sender:
+            sender.send("network", context.current["id"])
+
+    def update_port_postcommit(self, context: Any) -> None:
+        with self._sender(self._settings.wait) as sender:
+            sender.send("port", context.current["id"])
+
+    create_network_postcommit = update_network_postcommit
+    create_port_postcommit = update_port_postcommit
+
+    def delete_network_postcommit(self, context: Any) -> None:
+        with self._sender(self._settings.wait) as sender:
+            sender.delete("network", context.current["id"])
+
+    def delete_port_postcommit(self, context: Any) -> None:
+        with self._sender(self._settings.wait) as sender:
+            sender.delete("port", context.current["id"])
+
+    def repair(self) -> None:
+        try:
+            self._reset_failed_deletions()
+            with self._sender(wait_seconds=0) as sender:
+                _repair.repair(sender)
+        except Exception:
+            # An exception would end the periodic worker.
+            log.exception("this round of the repair has failed")
+
+    def _reset_failed_deletions(self) -> None:
+        """Neutron has no event for a deletion that fails. Resetting a slow one changes nothing but its status."""
+        deleting = _database.deleting_networks()
+        for id in deleting & self._deleting:
+            _database.change_status(id, ["DELETING"], "BUILD")
+        self._deleting = deleting - self._deleting
+
+    @contextlib.contextmanager
+    def _sender(self, wait_seconds: float) -> Iterator[Sender]:
+        with self._client.use() as locks:
+            yield Sender(locks, _database, self._controller, wait_seconds)
+
+
+def _load_controller(name: str | None) -> Controller:
+    controller = pkgutil.resolve_name(name) if name else None
+    if isinstance(controller, type) or not isinstance(controller, Controller):
+        expected = "a module or an object with the functions put, delete and revisions"
+        raise ValueError(f"`controller` in [{_oslo.GROUP}] must name {expected}, not {name!r}")
+    return controller
+
+
+def _show_deleting(_kind: str, _event: str, plugin: Any, payload: Any) -> None:
+    context = get_admin_context()
+    # Neutron makes this check only after the event, and then rejects the request.
+    with contextlib.suppress(NetworkInUse):
+        with CONTEXT_READER.using(context):
+            plugin._ensure_network_not_in_use(context, payload.resource_id)
+        _database.change_status(payload.resource_id, ["BUILD", "ACTIVE", "ERROR"], "DELETING")
