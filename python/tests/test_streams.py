@@ -82,6 +82,15 @@ def test_changes_are_selected(locks: tenure.Tenure) -> None:
         assert next(of_locks).name == "b1"
 
 
+def test_prefix_selects_resources_by_kind_and_id(locks: tenure.Tenure) -> None:
+    with locks.changes(prefix="port/b") as changes:
+        for kind, id in [("net", "b1"), ("port", "a"), ("port", "b2")]:
+            with locks.resources(kind).create(id, None):
+                pass
+        locks.lock("port/b3").acquire().release()
+        assert next(changes).name == "b2"
+
+
 def test_changes_continue_over_a_lost_connection(locks: tenure.Tenure) -> None:
     table = locks.table("t")
     with locks.changes(table="t") as changes:

@@ -181,7 +181,9 @@ class ChangeStream(EventStream[Change]):
     def _is_wanted(self, change: Change, data: Mapping[str, Any]) -> bool:
         """Whether its name begins with the prefixes of the URL and of the caller."""
         full = data.get("name") if change.kind == "lock" else data.get("table") or data.get("resource")
-        return str(full).startswith(self._client.prefix) and change.name.startswith(self._filters.get("prefix") or "")
+        names = [change.name, f"{change.table}/{change.name}"] if change.kind == "resource" else [change.name]
+        prefix = self._filters.get("prefix") or ""
+        return str(full).startswith(self._client.prefix) and any(name.startswith(prefix) for name in names)
 
     def _read(self, event: Event) -> list[Change]:
         if event.id is not None:
