@@ -25,6 +25,7 @@ pub(crate) enum ClusterCommand {
     ///
     /// Works for a single server and for a cluster. The file contains leases, so only its owner can read it. It does
     /// not contain the first API key: back up that file, too.
+    #[command(after_help = "Example:\n  tenure cluster backup /backup/tenure")]
     Backup(backup::Destination),
     /// Create a data directory for a single node from a backup, or from the directory of a surviving node
     ///
@@ -33,7 +34,10 @@ pub(crate) enum ClusterCommand {
     /// that still work under such a grant. Needs no running server.
     ///
     /// Exit status: 64 the directory has data, or the epoch is too low; 65 the backup is incomplete, corrupt or of a newer
-    /// program, or the node is empty; 66 the directory is in use.
+    /// program, or the node is empty; 66 the directory is in use; 69 the directory cannot be created or written.
+    #[command(
+        after_help = "Example:\n  tenure cluster restore /backup/tenure --data /var/lib/tenure"
+    )]
     Restore(backup::Restore),
 }
 
@@ -41,24 +45,28 @@ pub(crate) enum ClusterCommand {
 #[derive(Subcommand, Debug)]
 pub(crate) enum Members {
     /// Show the members, the leader, the replication lag and the versions
+    #[command(after_help = "Example:\n  tenure cluster status")]
     Status,
     /// Add a running node that has no data, or one that has lost its data
     ///
     /// Returns when the node votes. If a member has lost its data, start it with an empty directory and give its number
     /// and address as `tenure cluster status` shows them. A member that has its data stays as it is, so the command can be
     /// repeated after an interruption.
+    #[command(after_help = "Example:\n  tenure cluster add 4=10.0.0.8:7521")]
     Add {
         /// Its number, and its address for the other nodes: 4=10.0.0.8:7521
         #[arg(value_name = "ID=PEER", value_parser = new_member)]
         member: (u64, String),
     },
     /// Remove a node, running or not
+    #[command(after_help = "Example:\n  tenure cluster remove 3")]
     Remove {
         /// Its number
         #[arg(value_name = "ID")]
         id: u64,
     },
     /// Transfer the leadership to another node
+    #[command(after_help = "Example:\n  tenure cluster transfer 2")]
     Transfer {
         /// Its number [default: the most up-to-date node]
         #[arg(value_name = "ID")]

@@ -332,6 +332,23 @@ fn backup_is_restored_through_a_pipe() {
 }
 
 #[test]
+fn restored_server_warns_if_no_key_is_an_operators() {
+    let server = Server::start();
+    for (role, warns) in [("lock", true), ("operator", false)] {
+        server.stdout_of(&["keys", "add", role, "--role", role]);
+        server.stdout_of(&["cluster", "backup", role]);
+        let home = tempfile::tempdir().unwrap();
+        let data = home.path().join("data");
+        server.stdout_of(&["cluster", "restore", role, "--data", data.to_str().unwrap()]);
+        let url = format!("http://127.0.0.1:{}", tenure_test_databases::free_port());
+        let mut restored = Server::start_at(&url, home);
+        restored.signal(Signal::TERM);
+        restored.wait();
+        assert_eq!(restored.log().contains("no_operator_key"), warns, "{}", restored.log());
+    }
+}
+
+#[test]
 fn directory_with_only_a_session_is_not_restored() {
     let server = Server::start();
     // A Redis port has one, too.
@@ -359,11 +376,13 @@ fn invalid_restore_is_rejected_with_a_reason() {
         (["damaged", "--data", "new"], 65, "damaged is not a complete backup"),
         (["absent", "--data", "new"], 64, "cannot read absent"),
         (["whole", "--data", "data"], 66, "another process uses"),
+        (["whole", "--data", "foreign"], 69, "foreign"),
     ] {
         let refused = run(server.tenure(["cluster", "restore"]).args(line));
         assert_eq!(refused.code, code, "{line:?}: {}", refused.stderr);
         assert!(refused.stderr.contains(words), "{line:?}: {}", refused.stderr);
         assert!(!server.file("new").exists());
+        assert!(server.stdout_of(&["help", "cluster", "restore"]).contains(&code.to_string()));
     }
     server.stdout_of(&["cluster", "restore", "whole", "--data", "new"]);
     let again = run(&mut server.tenure(["cluster", "restore", "whole", "--data", "new"]));

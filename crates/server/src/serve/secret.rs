@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use tenure_core::KeyName;
+use tenure_core::{KeyName, KeyRecord, Role};
 
 use super::StartError;
 use crate::config::{ApiKey, Config, ConfigError, KeyConfig};
@@ -52,6 +52,17 @@ pub(super) fn keys(
         keys.push(full_key(&name, &secret.text));
     }
     Ok((keys, secret))
+}
+
+/// Warns if the server has only stored keys, and none of them can manage it. A backup lacks the server's first key.
+pub(super) fn warn_without_operator(configured: &[KeyConfig], stored: &[KeyRecord]) {
+    if configured.is_empty() && !stored.iter().any(|key| key.roles.contains(&Role::Operator)) {
+        tracing::warn!(
+            event = "no_operator_key",
+            "no API key can manage keys, break locks or make backups: restart the server with --api-key-file \
+             (`openssl rand -hex 24` prints a good key)"
+        );
+    }
 }
 
 /// Checks that a new node of a cluster has an API key. If it joined first and then stopped for lack of one, the

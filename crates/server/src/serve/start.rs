@@ -84,6 +84,7 @@ impl Service {
             let (backend, observed, run_time_keys) =
                 respond_while_starting(&listeners, tls.as_ref(), &faults, opening).await?;
             let (fixed, secret) = secret::keys(&config, !run_time_keys.is_empty())?;
+            secret::warn_without_operator(&fixed, &run_time_keys);
             let keys = Keys::new(fixed, metrics.clone());
             keys.replace_run_time(run_time_keys);
             let (connections, subscribers_max) = divide_descriptors(&config, &metrics);

@@ -22,7 +22,8 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const OUTAGE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Delay after a rejected request, unless the server requests a shorter one.
 const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(5);
-const NEEDS_UPGRADE: &str = "the server is too old for this command (upgrade all servers to format version 9, or use cron and tenure once)";
+const NEEDS_UPGRADE: &str = "this command needs format version 9 or later (upgrade all servers, and raise \
+    their --format-version; until then, use cron and tenure once)";
 
 /// What the command line says.
 pub(super) struct Job {

@@ -237,7 +237,7 @@ fn mistakes_end_a_scheduler_at_its_start() {
     );
     assert_eq!(server.stdout_of(&["jobs"]), "");
     let old = Server::start_over_with("memory:", &["--format-version", "8"]);
-    expect(&mut daily(&old), 64, "format version 9");
+    expect(&mut daily(&old), 64, "raise their --format-version");
 }
 
 #[test]
