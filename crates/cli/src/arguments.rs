@@ -56,11 +56,11 @@ pub(crate) struct Global {
 /// The locks of a command.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Names {
-    /// The lock; of several, all or none are taken
+    /// The name of the lock. With several names, all locks are taken together
     #[arg(required_unless_present = "named", value_name = "NAME", value_parser = lock_name, value_hint = LOCK_NAMES)]
     names: Vec<LockName>,
     /// The name of a lock, in place of NAME, if it may begin with a hyphen
-    #[arg(id = "named", long = "name", value_name = "NAME", value_parser = lock_name, value_hint = LOCK_NAMES, allow_hyphen_values = true)]
+    #[arg(id = "named", long = "name", value_name = "NAME", value_parser = lock_name, value_hint = LOCK_NAMES, allow_hyphen_values = true, help_heading = "Advanced")]
     named: Vec<LockName>,
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Name {
     #[arg(required_unless_present = "named", value_name = "NAME", value_parser = lock_name, value_hint = LOCK_NAMES)]
     name: Option<LockName>,
     /// The name of a lock, in place of NAME, if it may begin with a hyphen
-    #[arg(id = "named", long = "name", value_name = "NAME", value_parser = lock_name, value_hint = LOCK_NAMES, allow_hyphen_values = true, conflicts_with = "name")]
+    #[arg(id = "named", long = "name", value_name = "NAME", value_parser = lock_name, value_hint = LOCK_NAMES, allow_hyphen_values = true, conflicts_with = "name", help_heading = "Advanced")]
     named: Option<LockName>,
 }
 
@@ -93,16 +93,16 @@ impl Name {
 #[derive(Args, Debug, Default, Clone, Copy)]
 pub(crate) struct Mode {
     /// Exclusive lock (the default)
-    #[arg(short = 'x', long, conflicts_with_all = ["shared", "permits"])]
+    #[arg(short = 'x', long, conflicts_with_all = ["shared", "permits"], help_heading = "Advanced")]
     pub(crate) exclusive: bool,
     /// Shared lock, held together with other shared holders
     #[arg(short, long, conflicts_with = "permits")]
     pub(crate) shared: bool,
-    /// Semaphore with N permits
+    /// Allow N holders at the same time (a semaphore)
     #[arg(long, value_name = "N", value_parser = permits)]
     pub(crate) permits: Option<Permits>,
     /// Number of permits to take [default: 1]
-    #[arg(long, value_name = "W", requires = "permits", value_parser = weight)]
+    #[arg(long, value_name = "W", requires = "permits", value_parser = weight, help_heading = "Advanced")]
     pub(crate) weight: Option<Weight>,
 }
 

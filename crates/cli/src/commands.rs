@@ -54,11 +54,11 @@ use crate::failure::Failure;
 use crate::flag_variables;
 use crate::output::{self, help};
 
-/// Distributed locks with fencing tokens, queues and sessions.
+/// Locks and scheduled jobs for programs on several machines.
 #[derive(Parser, Debug)]
 #[command(name = "tenure", version = build_info::VERSION, propagate_version = false, max_term_width = 100)]
-#[command(help_template = help::TEMPLATE, after_help = help::groups(&Command::augment_subcommands(clap::Command::new("tenure"))))]
-#[command(mut_args = help::hide_in_short_help, mut_subcommands = help::hide_connection)]
+#[command(help_template = help::TEMPLATE, after_help = help::overview(&Command::augment_subcommands(clap::Command::new("tenure"))))]
+#[command(mut_subcommands = help::arrange)]
 pub(crate) struct CommandLine {
     #[command(flatten)]
     global: Global,

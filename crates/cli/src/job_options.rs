@@ -33,28 +33,28 @@ const FLAGS: [(&str, &str); 9] = [
 /// How the runs of a job are recorded and supervised.
 #[derive(Args, Debug)]
 pub(crate) struct JobOptions {
-    /// Let any machine repeat a failed run within its period, this often at most
+    /// Repeat a failed run up to N times, on any machine, until the next run is due
     #[arg(long, value_name = "N", default_value_t = 0)]
     #[arg(value_parser = clap::value_parser!(u32).range(..=i64::from(limits::JOB_RETRIES_MAX)))]
     retries: u32,
     /// Report the run as hung after this long [default: the length of its period]
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, help_heading = "Advanced")]
     pub(crate) hung_after: Option<Duration>,
     /// Report the job as overdue if a run is this late [default: half a period, at most 1h]
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, help_heading = "Advanced")]
     overdue_after: Option<Duration>,
     /// Stop the command after this long
     #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
     at_most: Option<Duration>,
-    /// Session TTL: the command outlasts a server outage of about half of it, and after a crash of this program the
-    /// job counts as running for this long [default: 90 % of the period, at least 15s, at most 10m]
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_TTL", hide_env = true)]
+    /// If this machine crashes, the job counts as running for this long. A run survives a server outage of about half
+    /// this time [default: 90 % of the period, at least 15s, at most 10m]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_TTL", hide_env = true, help_heading = "Advanced")]
     pub(crate) ttl: Option<Duration>,
     /// Time between SIGTERM and SIGKILL, half of the TTL at most [default: a quarter of the TTL, at most 5s]
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, help_heading = "Advanced")]
     grace: Option<Duration>,
     /// Shown to other clients as the holder (default: user@host:pid program)
-    #[arg(long, value_name = "TEXT", value_parser = arguments::note(), env = "TENURE_NOTE", hide_env = true)]
+    #[arg(long, value_name = "TEXT", value_parser = arguments::note(), env = "TENURE_NOTE", hide_env = true, help_heading = "Advanced")]
     note: Option<Note>,
 }
 

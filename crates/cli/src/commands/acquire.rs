@@ -38,7 +38,7 @@ pub(crate) struct AcquireArgs {
     #[arg(long, value_name = "DUR", value_parser = arguments::duration, default_value = "30s", env = "TENURE_TTL", hide_env = true)]
     ttl: Duration,
     /// If the lock expires, keep it unavailable for this much longer
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_LOCK_DELAY", hide_env = true)]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_LOCK_DELAY", hide_env = true, help_heading = "Advanced")]
     lock_delay: Option<Duration>,
     /// Shown to other clients as the holder (default: user@host:pid program of the caller)
     #[arg(long, value_name = "TEXT", value_parser = arguments::note(), env = "TENURE_NOTE", hide_env = true)]

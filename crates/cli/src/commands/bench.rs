@@ -26,13 +26,13 @@ pub(crate) struct BenchArgs {
     #[arg(long = "for", value_name = "DUR", value_parser = arguments::duration, default_value = "3s")]
     period: Duration,
     /// Runs of each kind; the median is printed
-    #[arg(long, value_name = "N", default_value_t = 3)]
+    #[arg(long, value_name = "N", default_value_t = 3, help_heading = "Advanced")]
     rounds: usize,
     /// Locks held at the same time to measure memory; 0 skips this
-    #[arg(long, value_name = "N", default_value_t = 100_000)]
+    #[arg(long, value_name = "N", default_value_t = 100_000, help_heading = "Advanced")]
     held: usize,
     /// Clients that wait for one lock while another is released; 0 skips this
-    #[arg(long, value_name = "N", default_value_t = 1_000)]
+    #[arg(long, value_name = "N", default_value_t = 1_000, help_heading = "Advanced")]
     waiters: usize,
     /// Process id of the server on this machine, to measure its CPU time and memory
     #[arg(long, value_name = "PID")]

@@ -10,7 +10,7 @@ use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::output::{clean, count, format_duration, messages, terminal};
 
-/// End a grant by force
+/// Take a lock from its holder by force
 ///
 /// The next waiting client gets the lock at once. `tenure lock` stops the old command within a second, but a paused
 /// process cannot be stopped: only the fencing token protects your data from it. To ask the holder instead: tenure

@@ -10,7 +10,7 @@ use crate::failure::Failure;
 
 /// Run a server with the command line and the API of DoubleDutch
 #[derive(Args, Debug)]
-#[command(disable_help_flag = true)]
+#[command(disable_help_flag = true, after_help = "Example:\n  tenure doubledutch 8000")]
 pub(crate) struct DoubledutchArgs {
     /// PORT [n NAME] [p MS] [t N] [h 0] [a KEY] [c CRT] [k KEY-FILE] [--no-status-tokens]
     #[arg(trailing_var_arg = true, allow_hyphen_values = true, value_name = "PORT")]

@@ -33,11 +33,11 @@ pub(crate) struct ElectArgs {
     /// What followers see, such as the address of the leader
     #[arg(long, value_name = "TEXT", value_parser = arguments::leaders_value, required_unless_present = "listen")]
     value: Option<Note>,
-    /// Session TTL: if this program crashes, there is no leader for this long. It is at least twice --grace
+    /// If this program crashes, there is no leader for this long. It is at least twice --grace
     #[arg(long, value_name = "DUR", value_parser = arguments::duration, default_value = "15s", env = "TENURE_TTL", hide_env = true)]
     ttl: Duration,
     /// Time between SIGTERM and SIGKILL [default: a quarter of --ttl, at most 5s]
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_GRACE", hide_env = true)]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_GRACE", hide_env = true, help_heading = "Advanced")]
     grace: Option<Duration>,
     /// The command and its arguments; they are not passed to a shell
     #[arg(last = true, value_name = "CMD", required_unless_present = "listen")]

@@ -32,7 +32,7 @@ const EARLIER_INCIDENTS_MAX: usize = 5;
 /// start, seconds, outcome and host of the last run, and the schedule. Times are in UTC.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  tenure jobs nightly/\n  tenure jobs --state failed,overdue,hung\n  tenure jobs show nightly/report"
+    after_help = "Examples:\n  tenure jobs\n  tenure jobs --state failed,overdue,hung\n  tenure jobs show nightly/report"
 )]
 pub(crate) struct JobsArgs {
     #[command(subcommand)]
@@ -44,13 +44,17 @@ pub(crate) struct JobsArgs {
 #[derive(Subcommand, Debug)]
 enum JobsAction {
     /// List jobs (the default)
+    #[command(after_help = "Example:\n  tenure jobs ls --state failed,overdue,hung")]
     Ls(JobFilter),
     /// Show a job, its last runs, and earlier failures
+    #[command(after_help = "Example:\n  tenure jobs show report")]
     Show(JobName),
     /// Allow one more run, which `tenure schedule` starts at once; the next scheduled run does not move
+    #[command(after_help = "Example:\n  tenure jobs rerun report --reason 'input corrected'")]
     Rerun(RerunArgs),
     /// Remove jobs that are no longer started; a running `tenure schedule` creates its job again
     #[command(alias = "rm")]
+    #[command(after_help = "Example:\n  tenure jobs remove report")]
     Remove(RemoveArgs),
 }
 

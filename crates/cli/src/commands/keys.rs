@@ -34,14 +34,21 @@ const COLUMNS: Columns<'_> = Columns {
 )]
 pub(crate) enum KeysCommand {
     /// Create a key and print it; it cannot be shown again
+    #[command(
+        after_help = "Example:\n  tenure keys add web-2 --role lock --invite | ssh web-2 tenure login -"
+    )]
     Add(Box<AddKey>),
     /// List keys, without their secrets
+    #[command(after_help = "Example:\n  tenure keys ls")]
     Ls,
     /// Print a new secret for a key; the old one stays valid for --overlap
+    #[command(after_help = "Example:\n  tenure keys rotate ci --overlap 1d")]
     Rotate(RotateKey),
     /// Remove a key
+    #[command(after_help = "Example:\n  tenure keys rm ci")]
     Rm(RemoveKey),
     /// Read a key from standard input and print its SHA-256 for the configuration file
+    #[command(after_help = "Example:\n  tenure keys hash < key")]
     Hash,
 }
 
@@ -58,19 +65,19 @@ pub(crate) struct AddKey {
     #[arg(long = "prefix", value_name = "PREFIX", value_parser = arguments::prefix)]
     prefixes: Vec<Prefix>,
     /// Longest TTL that it may use
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, help_heading = "Limits")]
     max_ttl: Option<Duration>,
     /// Most locks held at the same time
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Limits")]
     max_held: Option<u32>,
     /// Most requests that wait at the same time
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Limits")]
     max_waiting: Option<u32>,
     /// Most open sessions
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Limits")]
     max_sessions: Option<u32>,
     /// Most requests per second
-    #[arg(long, value_name = "N")]
+    #[arg(long, value_name = "N", help_heading = "Limits")]
     requests_per_second: Option<u32>,
     /// Valid for this long [default: forever]
     #[arg(long, value_name = "DUR", value_parser = arguments::duration)]

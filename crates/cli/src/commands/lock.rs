@@ -46,23 +46,23 @@ pub(crate) struct LockArgs {
     /// Exit status when the lock is not acquired
     #[arg(short = 'E', long = "conflict-exit-code", value_name = "CODE", default_value_t = 1)]
     conflict: u8,
-    /// Session TTL: the lock is released if the server gets no keep-alive for this long
+    /// If this machine crashes, the server releases the lock after this long
     #[arg(long, value_name = "DUR", value_parser = arguments::duration, default_value = "15s", env = "TENURE_TTL", hide_env = true)]
     ttl: Duration,
     /// Time between SIGTERM and SIGKILL [default: a quarter of --ttl, at most 5s]
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_GRACE", hide_env = true)]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_GRACE", hide_env = true, help_heading = "Advanced")]
     grace: Option<Duration>,
     /// If this program crashes, keep the lock unavailable for this much longer
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_LOCK_DELAY", hide_env = true)]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_LOCK_DELAY", hide_env = true, help_heading = "Advanced")]
     lock_delay: Option<Duration>,
     /// Shown to other clients as the holder (default: user@host:pid program)
     #[arg(long, value_name = "TEXT", value_parser = arguments::note(), env = "TENURE_NOTE", hide_env = true)]
     note: Option<Note>,
     /// Signal for the command when an operator requests the lock (tenure recall)
-    #[arg(long, value_name = "SIGNAL", value_parser = signal, env = "TENURE_ON_RECALL", hide_env = true)]
+    #[arg(long, value_name = "SIGNAL", value_parser = signal, env = "TENURE_ON_RECALL", hide_env = true, help_heading = "Advanced")]
     on_recall: Option<Signal>,
     /// If the lock is lost, print a warning and let the command finish; exit status 75
-    #[arg(long)]
+    #[arg(long, help_heading = "Advanced")]
     no_kill: bool,
     /// Run a line in a shell: $SHELL, or /bin/sh if that does not run commands (nologin)
     #[arg(short = 'c', long = "command", value_name = "SHELL-LINE", conflicts_with = "command")]

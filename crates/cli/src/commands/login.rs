@@ -25,8 +25,8 @@ const OVERRIDING_VARIABLES: [&str; 4] =
 
 /// Store a URL, an API key and a certificate for later commands
 ///
-/// Checks them with a request, and copies them to ~/.config/tenure. They come from --url, --api-key-file and --ca or
-/// their variables, or from an invitation.
+/// The URL, the key and the certificate come from an invitation, or from the connection flags or their variables. This
+/// command checks them with a request, and copies them to ~/.config/tenure.
 #[derive(Args, Debug)]
 #[command(
     after_help = "Examples:\n  tenure login --url https://locks.example.org:7420 --ca server.crt --api-key-file key\n  tenure keys add web-2 --role lock --invite | ssh web-2 tenure login -"

@@ -24,7 +24,9 @@ const COLUMNS: Columns<'_> = Columns {
 ///
 /// On a terminal free locks are hidden unless you give --all. Piped output always has all locks.
 #[derive(Args, Debug)]
-#[command(after_help = "Examples:\n  tenure ls deploy/\n  tenure ls --sort waiters --limit 10")]
+#[command(
+    after_help = "Examples:\n  tenure ls\n  tenure ls deploy/\n  tenure ls --sort waiters --limit 10"
+)]
 pub(crate) struct LsArgs {
     /// Only names with this prefix
     #[arg(value_name = "PREFIX", value_parser = arguments::prefix, value_hint = arguments::LOCK_NAMES)]

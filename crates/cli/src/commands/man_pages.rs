@@ -29,7 +29,10 @@ pub(crate) fn run(ManPagesArgs { directory }: &ManPagesArgs) -> Result<(), Failu
 }
 
 fn write(command: &Command, directory: &Path) -> io::Result<()> {
-    let shown = command.clone().mut_args(|argument| argument.hide_env(false));
+    let mut shown = command.clone().mut_args(|argument| argument.hide_env(false));
+    if let Some(details) = command.get_before_help() {
+        shown = shown.long_about(details.clone());
+    }
     let page = Man::new(shown).source(concat!("tenure ", env!("CARGO_PKG_VERSION")));
     let mut text = Vec::new();
     page.render(&mut text)?;

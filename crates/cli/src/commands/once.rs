@@ -37,10 +37,10 @@ pub(crate) struct OnceArgs {
     /// One run for each time of this cron expression: five fields, or six with seconds first
     #[arg(long, value_name = "CRON")]
     schedule: Option<String>,
-    /// Time zone of --schedule: that of your cron, such as Europe/Berlin [default: UTC]
+    /// The time zone in which your cron runs, such as Europe/Berlin [default: UTC]
     #[arg(long, value_name = "ZONE", conflicts_with = "every")]
     time_zone: Option<String>,
-    /// Run if the last scheduled run began at least 90 % of this ago
+    /// Run once in each interval of this length. A start may be up to 10 % early
     #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
     every: Option<Duration>,
     /// Run now, even if the job is not due; the next scheduled run does not move
@@ -48,15 +48,21 @@ pub(crate) struct OnceArgs {
     rerun: bool,
     /// Skip the start if it has waited this long for the job's lock [default: until its period ends]
     // Without TENURE_WAIT, which is meant for locks and would drop runs.
-    #[arg(short, long, value_name = "DUR", value_parser = arguments::duration)]
+    #[arg(short, long, value_name = "DUR", value_parser = arguments::duration, help_heading = "Advanced")]
     wait: Option<Duration>,
     #[command(flatten)]
     options: JobOptions,
     /// Exit status of a skipped start
-    #[arg(short = 'E', long = "conflict-exit-code", value_name = "CODE", default_value_t = 0)]
+    #[arg(
+        short = 'E',
+        long = "conflict-exit-code",
+        value_name = "CODE",
+        default_value_t = 0,
+        help_heading = "Advanced"
+    )]
     conflict: u8,
-    /// Exit status of a start that is skipped after a run without success [default: that of -E]
-    #[arg(long, value_name = "CODE")]
+    /// Exit status of a start that is skipped after a run without success [default: the same as -E]
+    #[arg(long, value_name = "CODE", help_heading = "Advanced")]
     failed_exit_code: Option<u8>,
     /// The command and its arguments; they are not passed to a shell
     #[arg(last = true, required = true, value_name = "CMD")]

@@ -23,7 +23,7 @@ pub(crate) struct ReleaseArgs {
     #[command(flatten)]
     lease: LeaseArgument,
     /// Cancel the request with this id instead, and release the lock if it was granted
-    #[arg(long, value_name = "ID", value_parser = request_id, conflicts_with = "lease", requires = "name")]
+    #[arg(long, value_name = "ID", value_parser = request_id, conflicts_with = "lease", requires = "name", help_heading = "Advanced")]
     request_id: Option<RequestId>,
 }
 

@@ -24,17 +24,25 @@ use crate::output::{Cell, Columns, Output, Style, format_duration, json_line};
 )]
 pub(crate) enum ResourceCommand {
     /// List the resources of a kind
+    #[command(after_help = "Example:\n  tenure resource ls net")]
     Ls(List),
     /// Show a resource and its current operation; exit status 1 if there is none
+    #[command(after_help = "Example:\n  tenure resource show net n1")]
     Show(ResourceArg),
     /// Begin an operation for the session in TENURE_SESSION (set inside `tenure lock`) and print its token; exit status
     /// 1 if the resource is busy or not in the expected state
+    #[command(after_help = "Example:\n  tenure resource begin net n1 --create '{\"vlan\": 7}'")]
     Begin(Box<Begin>),
     /// Finish an operation
+    #[command(after_help = "Example:\n  tenure resource commit net n1 --token 17")]
     Commit(Commit),
     /// Mark an operation as failed
+    #[command(
+        after_help = "Example:\n  tenure resource fail net n1 --token 17 --reason 'no free VLAN'"
+    )]
     Fail(Fail),
     /// Take over abandoned operations for the session in TENURE_SESSION
+    #[command(after_help = "Example:\n  tenure resource claim net")]
     Claim(Claim),
 }
 

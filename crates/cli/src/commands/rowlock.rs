@@ -42,14 +42,19 @@ const ENGINES: Columns<'_> = Columns {
   tenure rowlock recover")]
 pub(crate) enum RowlockCommand {
     /// Print the statements that prepare a table: two columns, an index, a table of engines
+    #[command(after_help = "Example:\n  tenure rowlock migrate --table resource --id id --apply")]
     Migrate(Migrate),
     /// List locked rows
+    #[command(after_help = "Example:\n  tenure rowlock ls --table resource")]
     Ls(Ls),
     /// List the registered engines
+    #[command(after_help = "Example:\n  tenure rowlock engines")]
     Engines,
     /// Follow the changes of a table's rows, by any program, in order and without a gap
+    #[command(after_help = "Example:\n  tenure rowlock changes --table resource")]
     Changes(changes::RowlockChangesArgs),
     /// Free the rows of dead engines; first waits one TTL for the heartbeats of the others
+    #[command(after_help = "Example:\n  tenure rowlock recover")]
     Recover(Recover),
 }
 

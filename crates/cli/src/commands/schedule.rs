@@ -24,14 +24,17 @@ const EXAMPLE: &str = "tenure schedule report '15 2 * * *' -- ./report";
 
 /// Run a command on a schedule, on one of any number of machines
 ///
-/// Stays running, as a service or a container, in place of cron. At each time of the expression, one of the machines
-/// runs the command. If none can, the run is made up until the next time. A new job first runs at its next time.
+/// Start this on each machine as a service, in place of cron. At each scheduled time, one of the machines runs the
+/// command. If all of them are down, the first one that returns runs it late. Only the latest missed run is made up. A
+/// new job waits for its first scheduled time.
 ///
 /// TENURE_SCHEDULED_AT tells the command the time that the run is for: 2030-03-27T02:15:00+01:00.
 ///
-/// It continues after failed runs and outages of the server, and prints each run on standard error (with -q, only
-/// failures and warnings). SIGTERM and SIGINT end it with status 0. During a run they go to the command, and it ends
-/// with the command's status. Give a service --finish-run, so that a deployment does not stop a run.
+/// The scheduler continues after failed runs and outages of the server. It reports each run on standard error, or with
+/// -q only failures and warnings.
+///
+/// Between runs, SIGTERM and SIGINT end the scheduler with status 0. During a run, it passes them to the command, and
+/// ends with the command's status. Give a service --finish-run, so that a deployment does not stop a run.
 #[derive(Args, Debug)]
 #[command(
     override_usage = "tenure schedule NAME 'CRON' [FLAGS] -- CMD [ARGS…]\n       tenure schedule --dry-run 'CRON' [--time-zone ZONE]",
@@ -48,10 +51,15 @@ pub(crate) struct ScheduleArgs {
     #[arg(hide = true)]
     surplus: Vec<OsString>,
     /// The name of the job, in place of NAME, if it may begin with a hyphen
-    #[arg(long = "name", value_name = "NAME", allow_hyphen_values = true)]
+    #[arg(
+        long = "name",
+        value_name = "NAME",
+        allow_hyphen_values = true,
+        help_heading = "Advanced"
+    )]
     named: Option<String>,
-    /// Time zone of CRON, such as Europe/Berlin [default: that of the job if it has this expression, or else that of
-    /// this machine]
+    /// Time zone of CRON, such as Europe/Berlin [default: this machine's zone, but an existing job with the same
+    /// expression keeps its zone]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
     /// At SIGTERM, let a run finish, and record its exit status; a second signal stops it

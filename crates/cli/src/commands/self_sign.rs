@@ -57,7 +57,7 @@ pub(crate) fn run(arguments: &SelfSignArgs, global: &Global) -> Result<(), Failu
         return Ok(());
     }
     out.line(&format!("{CERTIFICATE_FILE} and {KEY_FILE} for {}", hosts.join(", ")))?;
-    out.print_hint(&format!("to use them: tenure serve --listen 0.0.0.0:7420 --tls-cert {CERTIFICATE_FILE} --tls-key {KEY_FILE}"))
+    out.print_hint(&format!("to use them, add this to tenure serve: --listen 0.0.0.0:7420 --tls-cert {CERTIFICATE_FILE} --tls-key {KEY_FILE}"))
 }
 
 /// The certificate and its key, in PEM.

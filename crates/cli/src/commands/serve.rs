@@ -18,16 +18,16 @@ use crate::{flag_variables, supervised_command};
 
 /// Run a server
 ///
-/// Without an API key the server creates one in its data directory, readable by its owner only, where clients on this
-/// machine can find it. With --store the locks are kept in a database, which several servers may share; give all of
-/// them the same API key. SIGTERM shuts the server down gracefully, SIGHUP reloads certificates, keys and the log
-/// level.
+/// Give the server an API key with --api-key-file FILE or TENURE_API_KEY. Without one, a single server creates the file
+/// api-key in its data directory. The nodes of a cluster, or servers that share a database, all need the same key.
+///
+/// SIGTERM shuts the server down gracefully. SIGHUP reloads certificates, keys and the log level.
 ///
 /// Exit status: 0 stopped; 64 configuration; 65 data corrupt, not written by Tenure, or of another version; 66 data in
 /// use; 69 disk or database does not respond or cannot be used; 71 address in use.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  tenure serve\n  tenure serve --listen 0.0.0.0:7420 --tls-cert server.crt --tls-key server.key --data /var/lib/tenure\n  TENURE_STORE=postgres://tenure:secret@db/tenure tenure serve --api-key-file /etc/tenure/key"
+    after_help = "Examples:\n  tenure serve\n  tenure serve --listen 0.0.0.0:7420 --tls-cert server.crt --tls-key server.key\n  TENURE_STORE=postgres://tenure:secret@db/tenure tenure serve --api-key-file /etc/tenure/key"
 )]
 pub(crate) struct ServeArgs {
     /// Address to listen on, can be repeated: HOST:PORT or unix:PATH [default: 127.0.0.1:7420]
@@ -39,25 +39,6 @@ pub(crate) struct ServeArgs {
         hide_env = true
     )]
     listen: Option<Vec<String>>,
-    /// Separate address for metrics and operator routes
-    #[arg(long, value_name = "ADDRESS", env = "TENURE_ADMIN_LISTEN", hide_env = true)]
-    admin_listen: Option<String>,
-    /// Address for Redis lock libraries, such as 127.0.0.1:7479; their password is an API key
-    #[arg(
-        long,
-        value_name = "ADDRESS",
-        value_delimiter = ',',
-        env = "TENURE_REDIS_LISTEN",
-        hide_env = true
-    )]
-    redis_listen: Option<Vec<String>>,
-    /// Answer there as a Redis Sentinel for a master of this name, so that clients fail over without a load balancer
-    #[arg(long, value_name = "NAME", env = "TENURE_REDIS_SENTINEL", hide_env = true)]
-    redis_sentinel: Option<String>,
-    /// Address of this server in the answers as a Sentinel [default: --redis-listen; with a wildcard or several, the
-    /// one that the client has connected to]
-    #[arg(long, value_name = "HOST:PORT", env = "TENURE_REDIS_ADVERTISE", hide_env = true)]
-    redis_advertise: Option<String>,
     /// The data directory [default: ./tenure-data]
     #[arg(long, value_name = "DIR", conflicts_with = "store")]
     data: Option<PathBuf>,
@@ -66,37 +47,62 @@ pub(crate) struct ServeArgs {
     /// TENURE_STORE or the file)
     #[arg(long, value_name = "URL", hide_env = true)]
     store: Option<String>,
-    /// Issue tokens of this epoch, 1 to 127, which are higher than all of earlier epochs: a new number after a move to
-    /// another database or a restored backup
-    #[arg(long, value_name = "N", env = "TENURE_EPOCH", hide_env = true)]
-    epoch: Option<u64>,
-    /// The format version to write: keeps that of a data directory during an upgrade, and raises that of a database
-    /// after one
-    #[arg(long, value_name = "N", env = "TENURE_FORMAT_VERSION", hide_env = true)]
-    format_version: Option<u64>,
-    /// When writes are acknowledged, after a sync to disk or in memory: disk or memory [default: disk]
-    #[arg(long, value_name = "KIND", env = "TENURE_DURABILITY", hide_env = true)]
-    durability: Option<String>,
-    /// An API key with all roles (visible in `ps`: use --api-key-file or TENURE_API_KEY)
-    #[arg(long, value_name = "KEY", conflicts_with = "api_key_file")]
-    api_key: Option<String>,
+    /// The configuration file [default: /etc/tenure/tenure.toml, if it exists]
+    #[arg(long, value_name = "FILE", env = "TENURE_CONFIG", hide_env = true)]
+    config: Option<PathBuf>,
+    /// Check the configuration, print the effective settings and exit
+    #[arg(long)]
+    check: bool,
+    /// Which events are logged: error, warn, info, debug, or a list such as warn,tenure_server=debug [default: info]
+    #[arg(long, value_name = "LEVEL", env = "TENURE_LOG_LEVEL", hide_env = true)]
+    log_level: Option<String>,
     /// TLS certificate chain, in PEM
-    #[arg(long, value_name = "FILE", env = "TENURE_TLS_CERT", hide_env = true)]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "TENURE_TLS_CERT",
+        hide_env = true,
+        help_heading = "TLS"
+    )]
     tls_cert: Option<PathBuf>,
     /// TLS private key, in PEM
-    #[arg(long, value_name = "FILE", env = "TENURE_TLS_KEY", hide_env = true)]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "TENURE_TLS_KEY",
+        hide_env = true,
+        help_heading = "TLS"
+    )]
     tls_key: Option<PathBuf>,
     /// Request client certificates that this CA signed
-    #[arg(long, value_name = "FILE", env = "TENURE_CLIENT_CA", hide_env = true)]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "TENURE_CLIENT_CA",
+        hide_env = true,
+        help_heading = "TLS"
+    )]
     client_ca: Option<PathBuf>,
     /// Allow plain HTTP on addresses other than loopback
-    #[arg(long, env = "TENURE_INSECURE", hide_env = true, value_parser = FalseyValueParser::new(), action = ArgAction::SetTrue)]
+    #[arg(long, env = "TENURE_INSECURE", hide_env = true, value_parser = FalseyValueParser::new(), action = ArgAction::SetTrue, help_heading = "TLS")]
     insecure: bool,
     /// Number of this node in --peers; each data directory needs its own
-    #[arg(long, value_name = "N", env = "TENURE_NODE_ID", hide_env = true)]
+    #[arg(
+        long,
+        value_name = "N",
+        env = "TENURE_NODE_ID",
+        hide_env = true,
+        help_heading = "Cluster"
+    )]
     node_id: Option<u64>,
     /// Address of this node for the other nodes
-    #[arg(long, value_name = "ADDRESS", env = "TENURE_PEER_LISTEN", hide_env = true)]
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        env = "TENURE_PEER_LISTEN",
+        hide_env = true,
+        help_heading = "Cluster"
+    )]
     peer_listen: Option<String>,
     /// All nodes of the cluster, this one included: 1=HOST:PORT,2=HOST:PORT,3=HOST:PORT
     #[arg(
@@ -104,33 +110,117 @@ pub(crate) struct ServeArgs {
         value_name = "N=ADDRESS",
         value_delimiter = ',',
         env = "TENURE_PEERS",
-        hide_env = true
+        hide_env = true,
+        help_heading = "Cluster"
     )]
     peers: Option<Vec<String>>,
-    /// Shared secret of the cluster nodes (visible in `ps`: use --peer-secret-file or TENURE_PEER_SECRET)
-    #[arg(long, value_name = "SECRET", conflicts_with = "peer_secret_file")]
-    peer_secret: Option<String>,
     /// File with the shared secret in its first line
-    #[arg(long, value_name = "FILE", env = "TENURE_PEER_SECRET_FILE", hide_env = true)]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "TENURE_PEER_SECRET_FILE",
+        hide_env = true,
+        help_heading = "Cluster"
+    )]
     peer_secret_file: Option<PathBuf>,
+    /// Shared secret of the cluster nodes (visible in `ps`: use --peer-secret-file or TENURE_PEER_SECRET)
+    #[arg(
+        long,
+        value_name = "SECRET",
+        conflicts_with = "peer_secret_file",
+        help_heading = "Cluster"
+    )]
+    peer_secret: Option<String>,
     /// File with a second secret that other nodes may have, while the shared secret is being changed
-    #[arg(long, value_name = "FILE", env = "TENURE_ACCEPTED_PEER_SECRET_FILE", hide_env = true)]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "TENURE_ACCEPTED_PEER_SECRET_FILE",
+        hide_env = true,
+        help_heading = "Cluster"
+    )]
     accepted_peer_secret_file: Option<PathBuf>,
-    /// The configuration file [default: /etc/tenure/tenure.toml, if it exists]
-    #[arg(long, value_name = "FILE", env = "TENURE_CONFIG", hide_env = true)]
-    config: Option<PathBuf>,
-    /// Check the configuration, print the effective settings and exit
-    #[arg(long)]
-    check: bool,
+    /// Address for Redis lock libraries, such as 127.0.0.1:7479; their password is an API key
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        value_delimiter = ',',
+        env = "TENURE_REDIS_LISTEN",
+        hide_env = true,
+        help_heading = "Redis port"
+    )]
+    redis_listen: Option<Vec<String>>,
+    /// Also act as a Redis Sentinel for a master of this name, so that clients fail over without a load balancer
+    #[arg(
+        long,
+        value_name = "NAME",
+        env = "TENURE_REDIS_SENTINEL",
+        hide_env = true,
+        help_heading = "Redis port"
+    )]
+    redis_sentinel: Option<String>,
+    /// Address of this server in the answers as a Sentinel [default: --redis-listen; with a wildcard or several, the
+    /// one that the client has connected to]
+    #[arg(
+        long,
+        value_name = "HOST:PORT",
+        env = "TENURE_REDIS_ADVERTISE",
+        hide_env = true,
+        help_heading = "Redis port"
+    )]
+    redis_advertise: Option<String>,
+    /// Separate address for metrics and operator routes
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        env = "TENURE_ADMIN_LISTEN",
+        hide_env = true,
+        help_heading = "Advanced"
+    )]
+    admin_listen: Option<String>,
+    /// An API key with all roles (visible in `ps`: use --api-key-file or TENURE_API_KEY)
+    #[arg(long, value_name = "KEY", conflicts_with = "api_key_file", help_heading = "Advanced")]
+    api_key: Option<String>,
     /// How long holders may renew their locks after SIGTERM [default: 0s for a single node on disk, else 30s]
-    #[arg(long, value_name = "DUR", env = "TENURE_DRAIN", hide_env = true)]
+    #[arg(
+        long,
+        value_name = "DUR",
+        env = "TENURE_DRAIN",
+        hide_env = true,
+        help_heading = "Advanced"
+    )]
     drain: Option<String>,
-    /// Which events are logged: error, warn, info, debug, or a list such as warn,tenure_server=debug [default: info]
-    #[arg(long, value_name = "LEVEL", env = "TENURE_LOG_LEVEL", hide_env = true)]
-    log_level: Option<String>,
-    /// End when standard input does, and first end the sessions that were opened here: for a program that starts a
-    /// server of its own
-    #[arg(long)]
+    /// When writes are acknowledged, after a sync to disk or in memory: disk or memory [default: disk]
+    #[arg(
+        long,
+        value_name = "KIND",
+        env = "TENURE_DURABILITY",
+        hide_env = true,
+        help_heading = "Advanced"
+    )]
+    durability: Option<String>,
+    /// Issue higher tokens than all earlier epochs did (1 to 127). Choose a new number after you move to another
+    /// database or restore its backup
+    #[arg(
+        long,
+        value_name = "N",
+        env = "TENURE_EPOCH",
+        hide_env = true,
+        help_heading = "Advanced"
+    )]
+    epoch: Option<u64>,
+    /// The version of the data format to write. Set it during an upgrade, as docs/operate/upgrading.md describes
+    #[arg(
+        long,
+        value_name = "N",
+        env = "TENURE_FORMAT_VERSION",
+        hide_env = true,
+        help_heading = "Advanced"
+    )]
+    format_version: Option<u64>,
+    /// When standard input ends, end the sessions that were opened here and stop. This is for a program that starts its
+    /// own server
+    #[arg(long, help_heading = "Advanced")]
     exit_with_stdin: bool,
 }
 

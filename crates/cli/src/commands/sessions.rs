@@ -20,10 +20,13 @@ const PAGE: usize = 1_000;
 )]
 pub(crate) enum SessionsCommand {
     /// List all sessions
+    #[command(after_help = "Example:\n  tenure sessions ls")]
     Ls,
     /// Show the locks that a session holds or waits for
+    #[command(after_help = "Example:\n  tenure sessions show s-1")]
     Show(Show),
     /// End a session and release all its locks
+    #[command(after_help = "Example:\n  tenure sessions end s-1 --reason 'host died'")]
     End(End),
 }
 

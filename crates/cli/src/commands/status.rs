@@ -21,7 +21,7 @@ use crate::server_health::{self, NotReady};
 ///
 /// Exit status: 1 the program of a node is too old for the cluster; 69 the server does not respond.
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  tenure --json status")]
+#[command(after_help = "Example:\n  tenure status")]
 pub(crate) struct StatusArgs {}
 
 /// Time limit for the state of a server that is not ready.

@@ -27,24 +27,33 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 )]
 pub(crate) enum TableCommand {
     /// List all tables
+    #[command(after_help = "Example:\n  tenure table ls")]
     Ls,
     /// Create an empty table; writing its first row also creates it
+    #[command(after_help = "Example:\n  tenure table create ports")]
     Create(TableArg),
     /// Delete a table and all its rows
     ///
     /// On a terminal you are asked for confirmation if it has rows.
+    #[command(after_help = "Example:\n  tenure table drop ports")]
     Drop(DropTable),
     /// Print the value of a row; exit status 1 if there is none
+    #[command(after_help = "Example:\n  tenure table get ports p1")]
     Get(RowArg),
     /// Write a row if the given condition holds; exit status 1 if it does not
+    #[command(after_help = "Example:\n  tenure table put ports p1 '{\"up\": true}' --create")]
     Put(Box<Put>),
     /// Delete a row; exit status 1 if --if-revision does not match
+    #[command(after_help = "Example:\n  tenure table rm ports p1")]
     Rm(RemoveRow),
     /// List rows
+    #[command(after_help = "Example:\n  tenure table rows ports")]
     Rows(ListRows),
     /// Print a number that is unique in this table
+    #[command(after_help = "Example:\n  tenure table id ports")]
     Id(TableArg),
     /// Follow changes of a table's rows
+    #[command(after_help = "Example:\n  tenure table watch ports")]
     Watch(watch::TableWatchArgs),
 }
 

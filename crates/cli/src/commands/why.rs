@@ -33,7 +33,7 @@ const HISTORY: Columns<'_> = Columns {
 
 /// Show everything about a lock: holders, what they wait for, queue with expected waits, history
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  tenure why deploy --history 20")]
+#[command(after_help = "Examples:\n  tenure why deploy\n  tenure why deploy --history 20")]
 pub(crate) struct WhyArgs {
     /// The lock
     #[arg(value_name = "NAME", value_parser = arguments::lock_name, value_hint = arguments::LOCK_NAMES)]

@@ -1,5 +1,4 @@
-//! Help texts: commands in groups, the connection flags shown once, and usage errors in the style of all other
-//! messages.
+//! The layout of help texts, and usage errors in the style of all other messages.
 
 use std::fmt::Write;
 
@@ -9,90 +8,77 @@ use clap::{Arg, Args, Command};
 use crate::arguments::Global;
 use crate::output;
 
-/// Commands by purpose, in the order in which they are shown.
-const GROUPS: [(&str, &[&str]); 4] = [
-    (
-        "Locks",
-        &["lock", "schedule", "once", "elect", "acquire", "renew", "release", "hand-over", "check"],
-    ),
-    ("Inspect", &["who", "why", "ls", "jobs", "incidents", "watch", "changes", "status", "health"]),
-    ("Data", &["table", "resource", "rowlock", "publish", "subscribe"]),
-    (
-        "Operate",
-        &[
-            "recall",
-            "break",
-            "resize",
-            "sessions",
-            "keys",
-            "login",
-            "env",
-            "self-sign",
-            "serve",
-            "drain",
-            "cluster",
-            "doubledutch",
-            "guard",
-            "vet",
-            "bench",
-            "completions",
-            "man-pages",
-            "version",
-        ],
-    ),
+/// The commands that `tenure --help` shows, each as an example and what it does.
+const EVERYDAY: [(&str, &str); 10] = [
+    ("serve", "Run a server"),
+    ("keys add web --role lock --invite", "Create an API key for a machine"),
+    ("login -", "Paste that invitation there"),
+    ("lock deploy -- ./deploy.sh", "Run a command under a lock"),
+    ("schedule sync '0 3 * * *' -- ./sync", "Run a job on one of your machines"),
+    ("jobs", "List jobs and their last runs"),
+    ("ls", "List locks"),
+    ("why deploy", "Show a lock's holder and queue"),
+    ("break deploy --reason 'host died'", "Take a lock from its holder"),
+    ("status", "Show the state of the server"),
+];
+
+/// The commands that it only names.
+const OTHERS: [(&str, &str); 5] = [
+    ("Locks", "once elect acquire renew release hand-over check guard"),
+    ("Inspect", "who incidents watch changes sessions health version"),
+    ("Data", "table resource rowlock publish subscribe"),
+    ("Operate", "cluster drain recall resize vet bench doubledutch"),
+    ("Set up", "self-sign env completions man-pages"),
 ];
 
 /// Heading of the flags that locate the server.
 const CONNECTION: &str = "Connection";
 
-/// Last line of the help of each command.
-pub(crate) const CONNECTION_HINT: &str = "Connection flags: tenure --help";
+/// Template of `tenure --help`, whose text is the [`overview`].
+pub(crate) const TEMPLATE: &str = "{about}\n\n{usage-heading} {usage}{after-help}";
 
-/// Template of `tenure --help`: commands in groups, then the common flags.
-pub(crate) const TEMPLATE: &str =
-    "{about-with-newline}\n{usage-heading} {usage}{after-help}\n\n{options}";
+/// A command has its examples in `after_help`, and the further paragraphs of its description in `before_help`.
+const COMMAND_TEMPLATE: &str =
+    "{about}{after-help}\n\n{usage-heading} {usage}\n\n{all-args}\n\n{before-help}";
+const CONNECTION_HINT: &str = "For --url and the other connection flags, see: tenure login --help";
 
-fn is_connection_flag(arg: &Arg) -> bool {
-    arg.get_help_heading() == Some(CONNECTION)
+/// Lets the help of a command and its subcommands begin with the examples, and end with the details.
+pub(crate) fn arrange(mut command: Command) -> Command {
+    let description = command.get_long_about().map(ToString::to_string).unwrap_or_default();
+    if let Some((_, details)) = description.split_once("\n\n") {
+        // With a long description, clap would use three lines for each flag.
+        command = command.before_help(details.to_owned()).long_about(None::<&str>);
+    }
+    match command.get_name() {
+        "login" => command.help_template(COMMAND_TEMPLATE),
+        _ => hide_connection(command).mut_subcommands(arrange),
+    }
 }
 
-/// Shows the connection flags in `--help` only; `-h` is an overview.
-pub(crate) fn hide_in_short_help(arg: Arg) -> Arg {
-    if is_connection_flag(&arg) { arg.hide_short_help(true) } else { arg }
-}
-
-/// Adds the connection flags to a command and its subcommands, and hides them from their help.
-pub(crate) fn hide_connection(command: Command) -> Command {
+fn hide_connection(command: Command) -> Command {
     let global = Global::augment_args(Command::new("global"));
+    let flags = global.get_arguments().filter(|flag| flag.get_help_heading() == Some(CONNECTION));
     // clap does not pass a global flag to a command that has an argument with the same id.
     let has = |flag: &Arg| command.get_arguments().any(|own| own.get_id() == flag.get_id());
-    let missing = global.get_arguments().filter(|flag| is_connection_flag(flag) && !has(flag));
-    let hidden: Vec<_> = missing.map(|flag| flag.clone().hide(true)).collect();
-    let examples = command.get_after_help().map(|own| format!("{}\n\n", own.ansi()));
-    let after = examples.unwrap_or_default() + CONNECTION_HINT;
-    command.args(hidden).after_help(after).mut_subcommands(hide_connection)
+    let hidden: Vec<_> =
+        flags.filter(|flag| !has(flag)).map(|flag| flag.clone().hide(true)).collect();
+    command.args(hidden).help_template(format!("{COMMAND_TEMPLATE}{CONNECTION_HINT}"))
 }
 
-/// The commands in groups, one line each.
-pub(crate) fn groups(commands: &Command) -> String {
+/// The everyday commands, and the names of the others.
+pub(crate) fn overview(commands: &Command) -> String {
     let heading = commands.get_styles().get_header();
     let mut text = String::new();
-    for (group, names) in GROUPS {
-        let _ = writeln!(text, "{heading}{group}:{heading:#}");
-        // Some commands exist only if their databases are built in.
-        for below in names.iter().filter_map(|name| commands.find_subcommand(name)) {
-            let about = below.get_about().map(ToString::to_string).unwrap_or_default();
-            let _ = writeln!(text, "  {:<12} {}", below.get_name(), summary(&about));
-        }
-        text.push('\n');
+    for (example, purpose) in EVERYDAY {
+        let _ = writeln!(text, "  tenure {example:<36} {purpose}");
     }
-    text + "Flags of a command: tenure COMMAND --help. Connection flags: tenure --help"
-}
-
-/// The part of a description before its details.
-pub(crate) fn summary(about: &str) -> &str {
-    let ends = [" (", ": ", "; "].into_iter().filter_map(|end| about.find(end));
-    &about[..ends.min().unwrap_or(about.len())]
+    let _ = writeln!(text, "\n{heading}Other commands:{heading:#}");
+    for (group, names) in OTHERS {
+        // Some commands exist only if their databases are built in.
+        let names = names.split(' ').filter(|name| commands.find_subcommand(name).is_some());
+        let _ = writeln!(text, "  {group:<8} {}", Vec::from_iter(names).join(", "));
+    }
+    text + "\nFor the examples and flags of a command, see: tenure COMMAND --help"
 }
 
 /// The text of a usage error, with clap's suggestion.
@@ -119,20 +105,31 @@ mod tests {
     use crate::commands::CommandLine;
 
     #[test]
-    fn every_command_is_in_one_group_and_fits_80_columns() {
-        let mut line = CommandLine::command();
+    fn overview_fits_one_screen_and_names_each_command_once() {
+        let mut line = CommandLine::command().disable_help_subcommand(true);
+        let help = line.render_long_help().to_string();
+        assert!(help.lines().count() < 24 && help.lines().all(|line| line.len() <= 80), "{help}");
+        let everyday = EVERYDAY.iter().filter_map(|(example, _)| example.split(' ').next());
+        let named = everyday.chain(OTHERS.iter().flat_map(|(_, names)| names.split(' ')));
+        for name in line.get_subcommands().map(Command::get_name) {
+            assert_eq!(named.clone().filter(|it| *it == name).count(), 1, "{name}");
+        }
+    }
+
+    #[test]
+    fn help_of_each_command_begins_with_an_example() {
+        let mut line = CommandLine::command().disable_help_subcommand(true);
         line.build();
-        for command in line.get_subcommands().filter(|command| command.get_name() != "help") {
-            let name = command.get_name();
-            let groups = GROUPS.iter().filter(|(_, names)| names.contains(&name));
-            assert_eq!(groups.count(), 1, "{name}");
+        let mut commands = Vec::from_iter(line.get_subcommands().cloned());
+        while let Some(mut command) = commands.pop() {
+            commands.extend(command.get_subcommands().cloned());
+            let help = command.render_help().to_string();
+            let examples = help.split("\n\n").nth(1).unwrap();
+            assert!(
+                examples.starts_with("Example") && examples.contains(command.get_name()),
+                "{help}"
+            );
         }
-        let help = line.render_help().to_string();
-        for line in help.lines() {
-            assert!(line.chars().count() <= 80, "{line}");
-        }
-        assert!(!help.contains("--url"), "{help}");
-        assert!(line.render_long_help().to_string().contains("--url"));
     }
 
     #[test]
@@ -147,8 +144,10 @@ mod tests {
         line.build();
         let put = line.find_subcommand_mut("table").unwrap().find_subcommand_mut("put").unwrap();
         let help = put.render_long_help().to_string();
-        assert!(help.contains("--json") && !help.contains("--url"), "{help}");
-        assert!(help.contains("Connection flags: tenure --help"), "{help}");
+        assert!(help.contains("--json") && !help.contains("--cert"), "{help}");
+        assert!(help.contains("tenure login --help"), "{help}");
+        let help = line.find_subcommand_mut("login").unwrap().render_help().to_string();
+        assert!(help.contains("--cert"), "{help}");
         let words = ["tenure", "table", "get", "t", "a", "--url", "http://127.0.0.1:1"];
         let found = CommandLine::command().try_get_matches_from(words).unwrap();
         assert_eq!(found.get_one::<String>("url").unwrap(), "http://127.0.0.1:1");

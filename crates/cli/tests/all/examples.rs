@@ -75,7 +75,7 @@ pub(crate) fn of_page(name: &str) -> Vec<Example> {
     examples
 }
 
-/// The examples at the end of a command's help.
+/// The examples in a command's help.
 pub(crate) fn of_help(command: &[&str]) -> Vec<Example> {
     let help = run(Command::new(TENURE).args(command).arg("--help")).stdout;
     let (_, text) = help.split_once("\nExample").unwrap_or_else(|| panic!("none: {help}"));

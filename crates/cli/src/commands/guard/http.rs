@@ -43,10 +43,10 @@ pub(crate) struct HttpGuardArgs {
     #[arg(long, value_name = "FILE", default_value = "./tenure-marks")]
     marks: PathBuf,
     /// How long the service may take to begin its response; its own timeout should be shorter
-    #[arg(long, value_name = "DUR", value_parser = arguments::duration, default_value = "30s")]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration, default_value = "30s", help_heading = "Advanced")]
     answer_within: Duration,
     /// Address for `/metrics` [default: none]
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help_heading = "Advanced")]
     metrics_listen: Option<SocketAddr>,
 }
 
