@@ -11,6 +11,7 @@ mod two_keys;
 use std::path::Path;
 
 use tenure_bench::BenchError;
+use tenure_test_databases::Database;
 
 use crate::setting;
 pub use options::CycleOptions;
@@ -25,8 +26,19 @@ pub fn run(program: &Path, options: &CycleOptions) -> Result<(), BenchError> {
     let turns = Turns { program, beside: &options.beside, rounds, period };
     println!("{}", setting::describe(options::COMMAND, &[setting::ETCD, setting::REDIS], rounds));
     if options.two_keys {
-        let loads = two_keys::measure(&turns, options.one_node_clients())?;
-        println!("\nTwo keys, at three Redis ports:\n\n{}", table::one_node(&loads));
+        let (clients, mut loads) = (options.one_node_clients(), Vec::new());
+        for delays in options.three_nodes_delays() {
+            loads.extend(two_keys::measure(&turns, delays, clients, None)?);
+            if delays.round_trip.is_zero() {
+                loads.extend(two_keys::measure(
+                    &turns,
+                    delays,
+                    clients,
+                    Database::named("postgres"),
+                )?);
+            }
+        }
+        println!("\nTwo keys, at three Redis ports:\n\n{}", table::three_nodes(&loads));
         return Ok(());
     }
     if options.has_nodes("1") {

@@ -89,11 +89,12 @@ pub(crate) fn start_cluster(
 pub(crate) async fn start_redis_ports(
     program: &Path,
     url: Option<&str>,
+    network: &mut Network,
 ) -> Result<(Vec<OwnServer>, Vec<Redis>), BenchError> {
     let nodes = (0..MEMBERS).map(|_| OwnServer::new(program, CONFIG));
     let (mut nodes, mut ports) = (nodes.collect::<Result<Vec<_>, _>>()?, Vec::new());
     if url.is_none() {
-        form_cluster(nodes.iter_mut().map(|node| &mut node.server), std::convert::identity)
+        form_cluster(nodes.iter_mut().map(|node| &mut node.server), |node| network.route(node))
             .map_err(BenchError::io(STARTING))?;
     }
     for node in &mut nodes {

@@ -35,7 +35,7 @@ pub struct CycleOptions {
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "leader,follower")]
     at: Vec<Target>,
     /// Instead, scripts on two keys at the Redis ports of three nodes, and of three servers over PostgreSQL
-    #[arg(long, conflicts_with_all = ["nodes", "sync_delay", "round_trip", "at"])]
+    #[arg(long, conflicts_with_all = ["nodes", "at"])]
     pub(super) two_keys: bool,
     /// Length of a turn, after half a second of warm-up
     #[arg(long = "seconds", value_name = "SECONDS", value_parser = parse_period, default_value = "1")]
