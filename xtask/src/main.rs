@@ -82,7 +82,7 @@ usage: cargo xtask COMMAND
                             run `tenure vet` on a cluster of each database, or only of these; takes minutes
   newest [--write | NAME...]
                             run `tenure vet` on the newest MySQL, PostgreSQL, Redis, Valkey and NATS; --write updates the manual
-  bench [--quick] [--write] measure all figures of docs/reference/performance.md; --write updates that page and the README
+  bench [--quick] [--write] measure the servers for docs/reference/performance.md; --write updates that page
   bench --cycles [--quick] [--sync-delay LIST] [--round-trip LIST] [--clients LIST] [--beside PATH] ...
                             compare one node with Redis and three with etcd, also on a slower disk and network; see `--help`
   bench --clients [--quick] [--setups LIST] [--languages LIST] [--loads LIST] [--beside DIRECTORY] [--write]

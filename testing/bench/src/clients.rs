@@ -61,9 +61,10 @@ pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
             all.extend(with_sync_delay(ZONES.sync, compare)?);
         }
     }
-    let text = format!("{}\n\n{setting}", table::all(&all));
-    println!("{text}");
+    println!("{}\n\n{setting}", table::all(&all));
     if options.write {
+        std::fs::write(page::CHART, table::chart(&all)).map_err(BenchError::io(page::CHART))?;
+        let text = format!("{}\n\n{setting}", table::languages(&all));
         page::fill(&Section { place: page::CLIENTS, text })?;
         page::fill(&Section { place: page::HEADLINE, text: table::headline(&all) })?;
     }

@@ -34,7 +34,7 @@ pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     println!("{}", figures::as_text(&figures));
     outcome?;
     if options.write {
-        write_pages(&figures, &setting)?;
+        write_page(&figures, &setting)?;
     }
     if options.check {
         ceilings::check(&figures, &options.databases)?;
@@ -76,13 +76,9 @@ fn measure_all(options: &Options, figures: &mut Vec<Figure>) -> Result<(), Strin
     Ok(())
 }
 
-fn write_pages(figures: &[Figure], setting: &str) -> Result<(), BenchError> {
+fn write_page(figures: &[Figure], setting: &str) -> Result<(), BenchError> {
     let basic = [Group::Cycle, Group::Sessions, Group::Names, Group::Transaction];
-    let (basic, load): (Vec<_>, Vec<_>) =
-        figures.iter().cloned().partition(|it| basic.contains(&it.group));
-    for (place, shown) in [(page::COSTS, basic), (page::COSTS_UNDER_LOAD, load)] {
-        let text = format!("{}\n\n{setting}", figures::as_markdown(&shown));
-        page::fill(&Section { place, text })?;
-    }
-    Ok(())
+    let shown = Vec::from_iter(figures.iter().filter(|it| basic.contains(&it.group)).cloned());
+    let text = format!("{}\n\n{setting}", figures::as_markdown(&shown));
+    page::fill(&Section { place: page::COSTS, text })
 }

@@ -7,6 +7,7 @@
 #[cfg(test)]
 mod allocations;
 mod batch;
+mod chart;
 pub mod clients;
 mod cluster;
 pub mod costs;

@@ -17,6 +17,7 @@ use crate::{cycles, databases, servers, setting};
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench";
 const PERFORMANCE: &str = "docs/reference/performance.md";
+pub(crate) const CHART: &str = "docs/performance.svg";
 const README: &str = "README.md";
 /// Runs of hand-overs and on databases are shorter by this factor, so that the whole run takes only minutes.
 const SHORTER: u32 = 6;
@@ -32,8 +33,7 @@ const ONE_NODE: Place = (PERFORMANCE, "one-node");
 const THREE_NODES: Place = (PERFORMANCE, "three-nodes");
 const MEMORY: Place = (PERFORMANCE, "memory");
 const DATABASES: Place = (PERFORMANCE, "databases");
-pub(crate) const COSTS: Place = ("docs/operate/databases.md", "costs");
-pub(crate) const COSTS_UNDER_LOAD: Place = (PERFORMANCE, "costs");
+pub(crate) const COSTS: Place = ("docs/reference/databases.md", "costs");
 
 /// Figures for one place of a page. Prints as Markdown.
 #[derive(Debug, Clone)]
@@ -147,17 +147,9 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_marks_of_each_section() {
-        for (path, name) in [
-            HEADLINE,
-            CLIENTS,
-            SETTING,
-            ONE_NODE,
-            THREE_NODES,
-            MEMORY,
-            DATABASES,
-            COSTS,
-            COSTS_UNDER_LOAD,
-        ] {
+        for (path, name) in
+            [HEADLINE, CLIENTS, SETTING, ONE_NODE, THREE_NODES, MEMORY, DATABASES, COSTS]
+        {
             let page =
                 std::fs::read_to_string(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR")));
             assert!(filled(&page.unwrap(), name, "").is_some(), "{path} lacks the marks of {name}");

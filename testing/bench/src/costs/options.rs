@@ -7,7 +7,7 @@ use clap::{Parser, ValueEnum, value_parser};
 
 pub(super) const COMMAND: &str = "cargo xtask bench --costs";
 
-/// Measures what locks cost a database. docs/operate/databases.md defines the counters.
+/// Measures what locks cost a database. docs/reference/databases.md defines the counters.
 #[derive(Debug, Parser)]
 #[command(name = COMMAND, bin_name = COMMAND, no_binary_name = true, args_override_self = true)]
 pub struct Options {
@@ -36,7 +36,7 @@ pub struct Options {
     /// Compare the counts of small loads with their ceilings, with the debug build, as `ci` does.
     #[arg(long, conflicts_with_all = ["groups", "names", "quick"])]
     pub(super) check: bool,
-    /// Update the tables in docs/operate/databases.md and docs/reference/performance.md.
+    /// Update the table in docs/reference/databases.md.
     #[arg(long, conflicts_with_all = ["databases", "groups", "quick", "check"])]
     pub(super) write: bool,
 }

@@ -28,7 +28,7 @@ pub(crate) struct CycleTables {
     pub(crate) three_nodes: String,
 }
 
-/// Blocks until all loads are measured.
+/// Prints all figures, and returns those of the manual. Blocks until all loads are measured.
 pub(crate) fn measure(plan: &Match) -> Result<CycleTables, BenchError> {
     let Match { ref program, rounds, period, .. } = *plan;
     let turns = Turns { program, beside: &[], rounds, period };
@@ -42,8 +42,8 @@ pub(crate) fn measure(plan: &Match) -> Result<CycleTables, BenchError> {
     for delays in [ONE_MACHINE, ZONES, REGIONS] {
         cluster.extend(three_nodes::measure(&turns, delays, &CLUSTER_CLIENTS)?);
     }
-    Ok(CycleTables {
-        one_node: table::one_node(&single),
-        three_nodes: table::three_nodes(&cluster),
-    })
+    println!("{}\n\n{}\n", table::one_node(&single), table::three_nodes(&cluster));
+    single.retain(|load| load.delays.sync == ZONES.sync && load.connection.is_none());
+    cluster.retain(|load| load.delays.sync == ZONES.sync && [1, CLIENTS].contains(&load.clients));
+    Ok(CycleTables { one_node: table::summary(&single), three_nodes: table::summary(&cluster) })
 }

@@ -12,7 +12,22 @@ pub(super) fn one_node(loads: &[Compared]) -> String {
 
 pub(super) fn three_nodes(loads: &[Compared]) -> String {
     let rows = loads.iter().flat_map(|it| rows(&[it.delays.sync, it.delays.round_trip], it, loads));
-    table(&[&["sync delay", "round trip"][..], &heading("× etcd")].concat(), 4, rows)
+    let ratio = format!("× {}", loads[0].servers[0].server);
+    table(&[&["sync delay", "round trip"][..], &heading(&ratio)].concat(), 4, rows)
+}
+
+/// Only the columns of the manual.
+pub(super) fn summary(loads: &[Compared]) -> String {
+    let row = |load: &Compared, measured: &Measured| {
+        let clients = match load.delays.round_trip {
+            Duration::ZERO => load.clients.to_string(),
+            delay => format!("{}, nodes {} apart", load.clients, delay_cell(delay)),
+        };
+        let (rate, p99) = (grouped(measured.per_second), format!("{:.1}", measured.p99_us / 1e3));
+        vec![clients, measured.server.clone(), rate, p99, grouped(measured.cpu_us)]
+    };
+    let rows = loads.iter().flat_map(|load| load.servers.iter().map(move |it| row(load, it)));
+    table(&["clients", "server", "cycles/s", "p99 cycle, ms", "server's CPU, µs"], 2, rows)
 }
 
 fn delay_cell(delay: Duration) -> String {
