@@ -105,7 +105,7 @@ fn run_examples(root: &Path, listen: &str) -> Outcome {
     println!(
         "\nThe server listens on http://{listen} until Ctrl-C. In another terminal, in this directory:\n  \
          export PATH=\"{}:$PATH\"\n\
-         This build is slow and has no databases. To install the full program: cargo install --locked --path crates/cli",
+         Continue with docs/learn/start.md. This build is slow and has no databases; the README shows how to install the full program.",
         directory.display()
     );
     Ok(())

@@ -13,7 +13,7 @@ use crate::{Outcome, rust_tests};
 pub(crate) const TOOLS: &[Tool] = &[GO, MICROMAMBA];
 /// The argument by which this program runs itself, with the programs of one database first on the search path.
 pub(crate) const INSTALLED: &str = "newest-installed";
-const PAGE: &str = "docs/operate/databases.md";
+const PAGE: &str = "docs/reference/databases.md";
 const TABLE_BEGIN: &str = "<!-- generated: newest -->";
 const TABLE_END: &str = "<!-- end -->";
 

@@ -1,4 +1,4 @@
-//! Runs the recipes of `docs/program/from-openstack.md` in OpenStack's own programs.
+//! Runs the drivers and plugins of the Python package in OpenStack's own programs.
 
 use std::path::Path;
 
@@ -6,7 +6,8 @@ use crate::pytest::Pytest;
 use crate::tools::{self, PYTHON, Tool};
 use crate::{Outcome, rust_tests};
 
-pub(crate) const TOOLS: &[Tool] = &[PYTHON, Tool::PythonVenv, Tool::Database("mysql")];
+pub(crate) const TOOLS: &[Tool] =
+    &[PYTHON, Tool::PythonVenv, Tool::Database("mysql"), Tool::Database("postgres")];
 
 /// Checks format, linter and types of the tests, and runs them.
 ///

@@ -1,4 +1,4 @@
-//! Facts about a driver that are known before it connects. Parts of `docs/operate/databases.md` are generated from them,
+//! Facts about a driver that are known before it connects. Parts of `docs/reference/databases.md` are generated from them,
 //! and tests compare them with real servers.
 
 use crate::capabilities::{Reads, Survives};

@@ -19,7 +19,7 @@
 //! # Writing a driver
 //!
 //! Each driver is a module of `drivers` and a cargo feature. Its [`DriverInfo`] has the facts from which
-//! `docs/operate/databases.md` is generated. The three SQL drivers share `drivers/sql`, and supply only their statements and
+//! `docs/reference/databases.md` is generated. The three SQL drivers share `drivers/sql`, and supply only their statements and
 //! connections. [`Memory`] is the shortest example.
 //!
 //! Each guarantee of the trait is a test in [`conformance`](mod@conformance). A new driver is complete when it passes them on

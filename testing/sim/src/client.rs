@@ -2,7 +2,7 @@
 //! follows the changes of rows.
 //!
 //! The clients of rows and resources send commands themselves. They repeat requests that got no response, and count the
-//! lifetime of a session by their own clock from when they sent the request, as `docs/learn/guarantees.md` says.
+//! lifetime of a session by their own clock from when they sent the request, as `docs/reference/guarantees.md` says.
 
 mod changes;
 mod jobs;

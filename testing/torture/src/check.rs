@@ -1,4 +1,4 @@
-//! Checks the guarantees of `docs/learn/guarantees.md` that are not about linearizability: queues, the feed and time limits.
+//! Checks the guarantees of `docs/reference/guarantees.md` that are not about linearizability: queues, the feed and time limits.
 //!
 //! Pure functions of what the clients observed. They know the guarantees, but nothing about the implementation of the
 //! server.

@@ -32,7 +32,7 @@ pub(super) const EARLY_PYTHON_TESTS: &[(&str, &str)] = &[
     ),
     (
         "tests/test_runs.py::test_run_is_stopped_at_the_exit",
-        "it expects a job to block a plain lock between runs: see docs/operate/upgrading.md",
+        "it expects a job to block a plain lock between runs: see docs/reference/versions.md",
     ),
 ];
 const FREES_UNDER_WORK: &str = "it expects the release of a lock whose work still runs";

@@ -53,7 +53,7 @@ pub(super) enum Stage {
 /// The commands of `ci` and their sources, in their order. With `[--all]`, the full check passes that option.
 #[rustfmt::skip]
 const CI: &[(Stage, &str, &str)] = &[
-    (SideBySide, "python [--all]", "tenure-cli python testing/harness docs/openstack"),
+    (SideBySide, "python [--all]", "tenure-cli python testing/harness"),
     (SideBySide, "dashboard", "tenure-cli crates/server/dashboard"),
     (SideBySide, "tidy", "."),
     (SideBySide, "linearizability [--all]", "tenure-cli tenure-torture testing/linearizability clients/go/staticcheck"),
@@ -80,7 +80,7 @@ const ALL: &[(&str, &str)] = &[
     ("compatibility programs --all", "tenure-cli testing/compatibility testing/harness"),
     ("compatibility faults --all", "tenure-cli tenure-torture testing/linearizability"),
     ("compatibility upgrade --all", "tenure-cli tenure-soak"),
-    ("openstack", "tenure-cli testing/openstack testing/harness python docs/openstack"),
+    ("openstack", "tenure-cli testing/openstack testing/harness python"),
     ("newest", "tenure-cli tenure-test-databases"),
     ("packages", "."),
     ("soak --short --setup mariadb,redis,etcd", "tenure-cli tenure-soak"),

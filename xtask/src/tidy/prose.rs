@@ -7,7 +7,7 @@ use super::tree::{File, Tree};
 
 const ARCHITECTURE: &str = "ARCHITECTURE.md";
 const HTTP_API: &str = "docs/reference/http-api.md";
-const MONITORING: &str = "docs/operate/monitoring.md";
+const MONITORING: &str = "docs/reference/monitoring.md";
 /// Source files that register metrics.
 const METRICS_SOURCE: &str = "crates/server/src/metrics/";
 /// Code before the name of a metric where it is registered.

@@ -276,12 +276,12 @@ fn undocumented_route_is_found() {
 fn undocumented_event_and_log_line_without_event_are_found() {
     let code = "tracing::info!(event = \"known\"); tracing::warn!(\n    event = \"new\", 1);\n\
                 tracing::info!(event, x); use tracing::Level; tracing::error!(\"plain\");";
-    let page = ("docs/operate/monitoring.md", "| `known` | info |");
+    let page = ("docs/reference/monitoring.md", "| `known` | info |");
     let tree = tree(&[("crates/log/src/a.rs", code), page]);
     assert_findings(
         &prose::undocumented(&tree),
         &[
-            "docs/operate/monitoring.md: document the event `new`",
+            "docs/reference/monitoring.md: document the event `new`",
             "crates/log/src/a.rs: begin each",
         ],
     );
@@ -291,11 +291,12 @@ fn undocumented_event_and_log_line_without_event_are_found() {
 fn undocumented_metric_is_found() {
     let code = "gauge(r, \"waiters\", \"Help\", 1.0); labelled(\n    r,\n    \"locks\", help);\n\
                 Measured { name: \"log_sync_seconds\" }; encode_descriptor(\"log_errors\", x);";
-    let page = ("docs/operate/monitoring.md", "| `waiters`, `locks{state}` | `log_errors_total` |");
+    let page =
+        ("docs/reference/monitoring.md", "| `waiters`, `locks{state}` | `log_errors_total` |");
     let tree = tree(&[("crates/server/src/metrics/a.rs", code), page]);
     assert_findings(
         &prose::undocumented(&tree),
-        &["docs/operate/monitoring.md: document the metric `log_sync_seconds`"],
+        &["docs/reference/monitoring.md: document the metric `log_sync_seconds`"],
     );
 }
 

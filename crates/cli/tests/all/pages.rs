@@ -52,7 +52,7 @@ const SCRIPTS: [(&str, &str); 4] = [
 const SETTLEMENT: &str = "CREATE TABLE settlement (day DATE PRIMARY KEY, state VARCHAR(20));";
 /// Its output becomes as printed after some seconds.
 const STATUS: &str = "tenure cluster status";
-/// Left out of two pages.
+/// Left out of several pages.
 const VET: (&str, &str) = ("tenure vet", "it takes a minute, and has tests of its own");
 /// What the shell prints after each command, before its status.
 const ENDED: &str = "=== ended:";
@@ -138,8 +138,6 @@ impl Walkthrough {
                 "" => self.answered(&text),
                 // The tests of the library compile these.
                 "rust" | "rust,no_run" => {}
-                // The tests of each client run these lines, from its own page.
-                "go" | "ts" | "java" => {}
                 other => panic!("nobody knows how to try `{other}`:\n{text}"),
             }
         }
@@ -572,6 +570,8 @@ fn the_tutorial_works_as_printed() {
     let examples = examples::of_page("learn/start.md");
     let tls = examples.iter().position(|one| one.text.contains("self-sign")).unwrap();
     let mut page = Walkthrough::new();
+    // The settings of the Debian package name another data directory.
+    page.configure(include_str!("../../../../packaging/tenure.toml"));
     page.follow_all(&examples[..tls], &[]);
     // The second machine is an empty home directory.
     page.run_in_shell(
@@ -645,6 +645,13 @@ fn a_store_is_chosen_as_printed() {
         ("host1,host2,host3".to_owned(), etcd.addresses()),
     ];
     page.follow("learn/choosing.md", &[VET]);
+}
+
+#[test]
+fn servers_start_over_a_database_as_printed() {
+    let mut page = Walkthrough::new();
+    page.replaced = vec![("tenure:secret@db/tenure".to_owned(), postgres())];
+    page.follow("operate/databases.md", &[VET]);
 }
 
 /// The page on operation: the examples for one server, and those that move locks to another database.

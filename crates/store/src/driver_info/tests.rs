@@ -1,4 +1,4 @@
-//! Keeps the generated parts of `docs/operate/databases.md` and `docs/design/store.md` up to date.
+//! Keeps the generated parts of `docs/reference/databases.md` and `docs/design/store.md` up to date.
 
 use std::path::Path;
 
@@ -13,7 +13,7 @@ const END: &str = "<!-- end -->";
 fn generated_parts_are_up_to_date() {
     check_page("docs/design/store.md", &[("comparison", comparison())]);
     let drivers: Vec<_> = DRIVERS.iter().map(|info| (info.driver, facts(info))).collect();
-    check_page("docs/operate/databases.md", &drivers);
+    check_page("docs/reference/databases.md", &drivers);
 }
 
 /// Compares or writes these parts of a page, each given by its name and text.

@@ -316,7 +316,7 @@ async fn documented_permissions_suffice_and_missing_ones_are_named() {
         "tenure.tenure.>",
     ];
     let subscribe = ["_INBOX.>", "tenure.tenure.>"];
-    let manual = include_str!("../../../../docs/operate/databases.md");
+    let manual = include_str!("../../../../docs/reference/databases.md");
     for subject in publish.iter().chain(&subscribe) {
         let general = subject.replace("KV_tenure", "KV_BUCKET").replace(".tenure.", ".BUCKET.");
         assert!(manual.contains(&format!("`{general}`")), "{general}");

@@ -1,4 +1,4 @@
-//! Checks the runs of jobs against `docs/use/jobs.md`: when they may begin, when they must, and what is recorded of them.
+//! Checks the runs of jobs against `docs/reference/jobs.md`: when they may begin, when they must, and what is recorded of them.
 //!
 //! A run counts once its client has begun the work. That runs do not overlap is G1 for the lock of the job.
 

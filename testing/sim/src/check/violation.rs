@@ -3,7 +3,7 @@
 /// A broken guarantee.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The number of the guarantee in docs/learn/guarantees.md.
+    /// The number of the guarantee in docs/reference/guarantees.md.
     pub guarantee: &'static str,
     /// What happened.
     pub what: String,
