@@ -19,7 +19,7 @@ from tenure.errors import (
 _REASONS = {
     "released": "it was released",
     "expired": "it expired",
-    "unreachable": "no server could be reached to renew it",
+    "unreachable": "no server could be reached to renew it, or this process was paused",
     "broken": "an operator ended it",
     "session_ended": "its session has ended",
     "handed_over": "it was handed over to another process",
