@@ -27,7 +27,7 @@ pub(crate) enum ClusterCommand {
     /// not contain the first API key: back up that file, too.
     #[command(after_help = "Example:\n  tenure cluster backup /backup/tenure")]
     Backup(backup::Destination),
-    /// Create a data directory for a single node from a backup, or from the directory of a surviving node
+    /// Create a data directory from a backup, for a single server or for node 1 of a cluster
     ///
     /// Start `tenure serve --data DIR` on it, alone or as the first node of a cluster. Tokens, sessions and cursors
     /// start above those of earlier epochs. Grants and writes after the backup are lost, so first stop all programs

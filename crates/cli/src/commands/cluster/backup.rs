@@ -34,7 +34,8 @@ pub(crate) struct Restore {
     /// The new data directory; it must not contain a server's data
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// An epoch never used before, 1 to 127 [default: one more than that of the backup]
+    /// An epoch never used before, 1 to 127. Give it if you have restored since the backup, or tokens will repeat
+    /// [default: one more than that of the backup]
     #[arg(long, value_name = "N")]
     epoch: Option<u64>,
 }
@@ -153,7 +154,7 @@ pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure>
         "later changes are undone: a removed API key works again, and a job can run again in its period",
     );
     output::print_message(
-        "a backup has no file api-key: copy that, or give the server --api-key-file",
+        "a backup has no file api-key: start the server with its earlier key, in that file or in --api-key-file",
     );
     Ok(())
 }
