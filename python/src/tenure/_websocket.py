@@ -7,6 +7,7 @@ import os
 from tenure._http import BODY_BYTES_MAX, ProtocolError
 
 TEXT, CLOSE, PING, PONG = 1, 8, 9, 10
+_CONTINUATION = 0
 _FINAL = _MASKED = 0x80
 
 
@@ -38,8 +39,6 @@ class Decoder:
     def feed(self, data: bytes) -> list[tuple[int, bytes]]:
         """The opcode and payload of each message that is now complete. Raises `ProtocolError`."""
         self._received += data
-        if len(self._received) + len(self._text) > BODY_BYTES_MAX:
-            raise ProtocolError("a message of the WebSocket is too long")
         messages = []
         while frame := self._take_frame():
             first, payload = frame
@@ -57,8 +56,12 @@ class Decoder:
         data = self._received
         if len(data) < 2:
             return None
+        if data[0] & ~_FINAL not in (_CONTINUATION, TEXT, CLOSE, PING, PONG) or data[1] & _MASKED:
+            raise ProtocolError("a frame of the WebSocket is invalid")
         begin = {126: 4, 127: 10}.get(data[1], 2)
         end = begin + (data[1] if begin == 2 else int.from_bytes(data[2:begin], "big"))
+        if len(self._text) + end > BODY_BYTES_MAX:
+            raise ProtocolError("a message of the WebSocket is too long")
         if len(data) < end:
             return None
         frame = data[0], bytes(data[begin:end])
