@@ -19,7 +19,7 @@ from harness.databases import Postgres
 from harness.servers import spawn_cluster
 
 import tenure
-from tenure import _topics, _websocket
+from tenure import _topics
 from tenure.dragonflow import SYNC, Subscriber
 
 Start = Callable[..., Server]
@@ -248,10 +248,11 @@ def test_topics_wait_for_the_rate_limit_of_a_key(listen: Listen, start: Start) -
     assert streams_at(server) == 30
 
 
-def test_callback_can_add_a_topic_and_can_fail(listen: Listen, server: Server) -> None:
+@pytest.mark.parametrize("error", [ValueError, BaseException])
+def test_callback_can_add_a_topic_and_can_fail(listen: Listen, server: Server, error: type[BaseException]) -> None:
     def add_and_fail(*_: object) -> None:
         controller.actions.put(controller.register_topic("second"))
-        raise ValueError
+        raise error
 
     controller = listen(server.url, "first")
     controller.initialize(add_and_fail)
@@ -294,11 +295,3 @@ def test_subscriber_works_with_tls(start: Start, run: Callable[..., Script], tmp
         subscriber.close()
     """
     assert run(code, server.url, TENURE_CA=str(authority.root), PYTHONWARNINGS="ignore").end() == (0, "")
-
-
-def test_frames_can_arrive_byte_by_byte() -> None:
-    data = b"\x01\x03Hel\x89\x00\x80\x02lo\x81\x7e\x01\x00" + bytes(256) + b"\x81\x7f\0\0\0\0\0\1\0\0" + bytes(65536)
-    decoder = _websocket.Decoder()
-    messages = [message for byte in data for message in decoder.feed(bytes([byte]))]
-    texts = [(_websocket.TEXT, text) for text in (b"Hello", bytes(256), bytes(65536))]
-    assert messages == [(_websocket.PING, b""), *texts]

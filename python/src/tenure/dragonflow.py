@@ -345,8 +345,10 @@ class Subscriber(_Agent):
         try:
             assert self._callback, "initialize was not called"
             self._callback(event["table"], event["key"], event["action"], event["value"], event["topic"])
-        except Exception:
-            # The next events must arrive.
+        except (KeyboardInterrupt, SystemExit):
+            raise
+        except BaseException:
+            # The next events must arrive, also after eventlet's `Timeout`, which is no `Exception`.
             log.exception("an event of Dragonflow was not processed: %.200r", event)
 
     def set_subscriber_for_failover(self, sub: Any, callback: Any) -> None:
