@@ -1,6 +1,7 @@
 """`tenure.neutron`, loaded by Neutron's ML2.
 
 A test with `@with_control` also runs with Tenure taken out of the driver, and must then fail with the given result.
+Two tests of the repair have the copied driver of 0.2.0 as their control: the comparison cures these cases, not a lock.
 The other tests show what the driver does, and do not claim that it needs Tenure for that.
 """
 
@@ -10,6 +11,7 @@ import shutil
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -89,9 +91,15 @@ def api(pair: Pair) -> Api:
 
 
 @pytest.fixture(scope="module")
-def copied(neutron: Neutron) -> Iterator[Api]:
+def copied_service(neutron: Neutron) -> Iterator[Service]:
+    with neutron.start("[ml2]\nmechanism_drivers = ordered") as service:
+        yield service
+
+
+@pytest.fixture(scope="module")
+def copied(copied_service: Service) -> Iterator[Api]:
     """A worker with the copied driver."""
-    with neutron.start("[ml2]\nmechanism_drivers = ordered") as service, fork(service) as api:
+    with fork(copied_service) as api:
         yield api
 
 
@@ -296,9 +304,21 @@ def test_subscriber_of_the_page_prints_changes_and_deletions(
     assert capsys.readouterr().out == f"{ports[0]} has revision 1\n{ports[0]} is deleted\n"
 
 
-def test_wrong_controller_is_rejected_at_the_start(environment: Environment) -> None:
-    code = "from tenure.neutron._driver import Driver; Driver().initialize()"
-    assert "`controller` in [tenure] must name a module" in environment.run(f"! python -c '{code}' 2>&1", ROOT)
+@pytest.mark.parametrize(
+    ("setting", "message"),
+    [
+        ("controller =", "`controller` in [tenure] must name a module"),
+        ("repair_interval =", "`repair_interval` in [tenure] is empty"),
+        ("url = htp://127.0.0.1:1", "is not a URL of Tenure"),
+    ],
+)
+def test_wrong_setting_is_rejected_at_the_start(
+    environment: Environment, tmp_path: Path, setting: str, message: str
+) -> None:
+    (tmp_path / "mine.py").write_text(block("def revisions", "neutron.md"))
+    (tmp_path / "ml2.ini").write_text(f"[tenure]\ncontroller = mine\n{setting}")
+    code = "from tenure.neutron._driver import Driver, _oslo; _oslo.cfg.CONF(); Driver().initialize()"
+    assert message in environment.run(f"! python -c '{code}' --config-file ml2.ini 2>&1", tmp_path)
 
 
 def test_page_has_the_options_of_the_sample_configuration(environment: Environment) -> None:
@@ -327,11 +347,12 @@ def test_repair_sends_what_failed_while_the_controller_was_down(api: Api, contro
     assert (has_converged(api, controller), api.statuses()) == (True, ["ACTIVE"])
 
 
+@pytest.mark.parametrize("is_control", [False, True], ids=["driver", "copied"])
 def test_repair_sends_what_changed_while_tenure_was_down(
-    service: Service, controller: Controller, start: Callable[..., Server]
+    service: Service, copied_service: Service, controller: Controller, start: Callable[..., Server], is_control: bool
 ) -> None:
     server = start()
-    with fork(service, url=server.url) as api:
+    with fork(copied_service if is_control else service, url=server.url) as api:
         changed, deleted = api.create_port(), api.create_port()
         server.stop()
         responses = api.begin_rename("port", changed, "new"), api.begin_delete("port", deleted)
@@ -339,7 +360,10 @@ def test_repair_sends_what_changed_while_tenure_was_down(
         assert (controller.objects[changed]["name"], deleted in controller.objects) == ("", True)
         server.start()
         api.repair()
-        assert has_converged(api, controller)
+        if is_control:
+            assert (controller.objects[changed]["name"], deleted in controller.objects) == ("", True)
+        else:
+            assert has_converged(api, controller)
 
 
 @with_postgres
@@ -363,7 +387,7 @@ def test_repair_finishes_the_work_of_a_killed_worker(service: Service, pair: Pai
 
 
 def test_repair_corrects_a_controller_that_has_old_data_and_then_sends_nothing(
-    api: Api, controller: Controller
+    api: Api, copied: Api, controller: Controller
 ) -> None:
     changed, deleted = api.create_port(), api.create_port()
     backup = controller.objects.copy()
@@ -371,7 +395,9 @@ def test_repair_corrects_a_controller_that_has_old_data_and_then_sends_nothing(
     assert status(api.begin_delete("port", deleted)) == 204
     api.create("subnet", network_id=backup[changed]["network_id"], cidr="10.0.0.0/24", ip_version="4")
     api.create_port()
-    controller.objects = backup
+    controller.objects = backup.copy()
+    copied.repair()
+    assert controller.objects == backup
     api.repair()
     assert has_converged(api, controller)
     controller.reached.clear()

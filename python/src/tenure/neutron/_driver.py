@@ -13,7 +13,7 @@ from neutron_lib.db.api import CONTEXT_READER
 from neutron_lib.exceptions import NetworkInUse
 from neutron_lib.plugins.ml2.api import MechanismDriver
 
-from tenure import _oslo
+from tenure import _oslo, _url
 from tenure.neutron import Controller, _database, _repair
 from tenure.neutron._sender import Sender, SharedClient
 
@@ -35,6 +35,7 @@ class Driver(MechanismDriver):  # type: ignore[misc]
     def initialize(self) -> None:
         self._settings = _oslo.register(OPTIONS)
         self._controller = _load_controller(self._settings.controller)
+        _check_settings(self._settings)
         self._client = SharedClient(_oslo.connect)
         self._deleting: set[str] = set()
         # After the callback that removes the unused ports of an external network.
@@ -94,6 +95,15 @@ def _load_controller(name: str | None) -> Controller:
         expected = "a module or an object with the functions put, delete and revisions"
         raise ValueError(f"`controller` in [{_oslo.GROUP}] must name {expected}, not {name!r}")
     return controller
+
+
+def _check_settings(settings: Any) -> None:
+    """Otherwise Neutron would start, and fail at each request. It sends nothing, because Tenure may be down."""
+    for option in [*_oslo.OPTIONS, *OPTIONS]:
+        if option.default is not None and settings[option.name] is None:
+            raise ValueError(f"`{option.name}` in [{_oslo.GROUP}] is empty")
+    if settings.url:
+        _url.parse(settings.url)
 
 
 def _show_deleting(_kind: str, _event: str, plugin: Any, payload: Any) -> None:

@@ -1,6 +1,7 @@
 """Neutron's API in workers that are forked after it has loaded its drivers."""
 
 import re
+import sys
 import time
 from pathlib import Path
 from typing import Any
@@ -16,11 +17,14 @@ from oslo_config import cfg
 from webob import Request
 
 from calls import call, fork_workers
-from tenure import _resources
+from tenure import Tenure, _resources
 from tenure.neutron import _database
 
 
 def initialize(settings: dict[str, object], has_tenure: bool, page_rows: int | None) -> None:
+    if "ordered_driver" in sys.modules and "url" in settings:
+        # The copied driver has no settings.
+        patch("ordered_driver.locks", Tenure(str(settings.pop("url")))).start()
     for name, value in settings.items():
         cfg.CONF.set_override(name, value, "tenure")
     if not has_tenure:
