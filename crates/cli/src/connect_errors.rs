@@ -53,7 +53,7 @@ pub(crate) fn with_hint(why: &str) -> String {
             "it is restarting or being replaced: try again in a moment"
         }
         _ if is_refused_here => {
-            "no server is running there: start one with tenure serve, or set TENURE_URL; see: tenure health"
+            "no server is running there: start one with tenure serve, or set TENURE_URL; for a cluster, see: tenure health"
         }
         _ => {
             "is the server or database running, and is the URL correct? see: tenure health, tenure cluster \

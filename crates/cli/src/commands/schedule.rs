@@ -38,7 +38,7 @@ const EXAMPLE: &str = "tenure schedule report '15 2 * * *' -- ./report";
 #[derive(Args, Debug)]
 #[command(
     override_usage = "tenure schedule NAME 'CRON' [FLAGS] -- CMD [ARGS…]\n       tenure schedule --dry-run 'CRON' [--time-zone ZONE]",
-    after_help = "Examples:\n  tenure schedule report '15 2 * * *' --time-zone Europe/Berlin --finish-run -- ./report\n  tenure schedule sync '*/5 * * * *' --retries 2 --at-most 1m -- ./sync\n  tenure schedule --dry-run '0 9-17 * * MON-FRI'"
+    after_help = "Examples:\n  tenure schedule report '15 2 * * *' --time-zone Europe/Berlin --finish-run -- ./report\n  tenure schedule sync '*/5 * * * *' --retries 2 --ttl 1m --at-most 1m -- ./sync\n  tenure schedule --dry-run '0 9-17 * * MON-FRI'"
 )]
 pub(crate) struct ScheduleArgs {
     /// The name of the job, and of its lock

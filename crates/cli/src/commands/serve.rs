@@ -200,7 +200,7 @@ pub(crate) struct ServeArgs {
     )]
     durability: Option<String>,
     /// Issue higher tokens than all earlier epochs did (1 to 127). Choose a new number after you move to another
-    /// database or restore its backup
+    /// database, restore its backup, or lose all data
     #[arg(
         long,
         value_name = "N",
