@@ -8,15 +8,14 @@ use openraft::raft::TransferLeaderRequest;
 
 use super::change::{ChangeError, ChangeResult};
 use super::context::ClusterContext;
+use super::membership_change::READY_WAIT_MAX;
 use super::message::Request;
 use super::peer_connection::PeerConnection;
 use crate::raft::types::{ballot, log_id, vote};
 use crate::runtime::{sleep, timeout};
 use crate::wal::record::{Ballot, EntryId};
 
-/// How long a leader waits for its successor to be ready. It accepts commands meanwhile.
-const SUCCESSOR_READY_MAX: Duration = Duration::from_secs(5);
-/// How long a leader then waits for the successor to take over. It accepts no commands meanwhile.
+/// How long a leader waits for a ready successor to take over. It accepts no commands meanwhile.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(3);
 /// Pause between two checks.
 const TRANSFER_CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -34,7 +33,7 @@ impl ClusterContext {
             }
         };
         let transferring = async {
-            timeout(SUCCESSOR_READY_MAX, getting_ready).await?;
+            timeout(READY_WAIT_MAX, getting_ready).await?;
             timeout(TAKE_OVER_MAX, self.transfer_to(successor, &connection)).await
         };
         let refused = || ChangeError::Refused(format!("node {successor} did not take over"));
@@ -42,11 +41,6 @@ impl ClusterContext {
         let leader = self.membership.leadership().leader;
         let took_over = leader.is_some_and(|leader| to.is_none_or(|to| to == leader));
         if took_over { Ok(()) } else { Err(refused()) }
-    }
-
-    // Whether the successor will soon have every entry.
-    fn is_ready(&self, successor: u64) -> bool {
-        self.is_responsive(successor) && self.is_nearly_current(successor)
     }
 
     async fn transfer_to(&self, successor: u64, connection: &PeerConnection) {

@@ -18,7 +18,9 @@ use crate::wal::record::Member;
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A node that lacks at most this many entries is taken to catch up at once.
 const PROMOTION_LAG_MAX: u64 = 100;
-/// How often the progress of a new node is checked.
+/// How long a leader waits for its successor, or the voters that a removal leaves. It accepts commands meanwhile.
+pub(super) const READY_WAIT_MAX: Duration = Duration::from_secs(5);
+/// How often the progress of a node is checked.
 const CATCH_UP_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Held during a change, so that its checks still hold when it is written.
@@ -164,7 +166,7 @@ impl ClusterContext {
     fn promotable_nodes(&self) -> BTreeSet<u64> {
         let voters = self.membership.voters();
         let others = self.membership.members().into_keys().filter(|node| !voters.contains(node));
-        others.filter(|node| self.is_responsive(*node) && self.is_nearly_current(*node)).collect()
+        others.filter(|node| self.is_ready(*node)).collect()
     }
 
     // With `false`, a member that loses its vote also leaves the cluster.
@@ -239,20 +241,26 @@ impl ClusterContext {
             self.check_majority(&voters)?;
             let remaining: Vec<u64> = voters.into_iter().filter(|voter| *voter != id).collect();
             self.check_majority(&remaining)?;
-            // A node that is still catching up responds, but cannot acknowledge new entries yet.
-            let is_ready = |node: u64| self.is_responsive(node) && self.is_nearly_current(node);
-            let behind =
-                remaining.iter().filter(|node| **node != self.membership.node && !is_ready(**node));
-            if 2 * behind.count() >= remaining.len() {
-                return Err(ChangeError::Refused(
-                    "there would be no majority of nodes that have caught up: try again soon"
-                        .to_owned(),
-                ));
-            }
+            self.wait_for_current_majority(&remaining).await?;
             let removal = ChangeMembers::RemoveVoters(BTreeSet::from([id]));
             return self.change_members(guard, removal).await;
         }
         self.change_members(guard, ChangeMembers::RemoveNodes(BTreeSet::from([id]))).await
+    }
+
+    /// A node that is still catching up responds, but cannot acknowledge new entries yet. A new leader does not know at
+    /// once which nodes have caught up.
+    async fn wait_for_current_majority(&self, voters: &[u64]) -> ChangeResult {
+        let is_ready = |node: &&u64| **node == self.membership.node || self.is_ready(**node);
+        let waiting = async {
+            while 2 * voters.iter().filter(is_ready).count() <= voters.len() {
+                self.membership.leading_term().ok_or(ChangeError::NoLeader)?;
+                sleep(CATCH_UP_CHECK_INTERVAL).await;
+            }
+            Ok(())
+        };
+        let why = "there would be no majority of nodes that have caught up: try again soon";
+        timeout(READY_WAIT_MAX, waiting).await.map_err(|_| ChangeError::Refused(why.to_owned()))?
     }
 
     /// A change needs majorities of the old and of the new voters, and cannot be undone. Without them the cluster would
@@ -269,6 +277,11 @@ impl ClusterContext {
             voters.join(", "),
             silent.join(", ")
         )))
+    }
+
+    /// Whether another node will soon have every entry.
+    pub(super) fn is_ready(&self, node: u64) -> bool {
+        self.is_responsive(node) && self.is_nearly_current(node)
     }
 
     pub(super) fn is_nearly_current(&self, node: u64) -> bool {

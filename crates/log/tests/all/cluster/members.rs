@@ -398,7 +398,7 @@ async fn removal_that_would_leave_no_majority_is_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn removal_is_rejected_while_a_remaining_voter_is_far_behind() {
+async fn removal_waits_a_while_for_a_remaining_voter_that_is_far_behind() {
     let _clock = PausedClock::install();
     let mut nodes = Nodes::start(3).await;
     let (leader, late) = (nodes.leader().await, nodes.follower().await);
@@ -413,10 +413,13 @@ async fn removal_is_rejected_while_a_remaining_voter_is_far_behind() {
     let starting = tokio::spawn(opened(nodes.options(late)));
     sleep(VOTE_LEASE).await;
     let third = ClusterChange::Remove { id: 6 - leader - late };
-    let refused = nodes.log(leader).change_cluster(third).await.unwrap_err().to_string();
+    let refused = nodes.log(leader).change_cluster(third.clone()).await.unwrap_err().to_string();
     assert!(refused.contains("no majority"), "{refused}");
     granted(submit_until_answered(&nodes, leader, acquire("a", 1_000)).await);
+    let mut removing = Box::pin(nodes.log(leader).change_cluster(third));
+    timeout(VOTE_LEASE / 2, &mut removing).await.expect_err("it waits");
     nodes.transport(late).break_after(u64::MAX);
+    removing.await.unwrap();
     timeout(TIMEOUT, starting).await.expect("it catches up").unwrap().stop().await;
     nodes.stop().await;
 }
