@@ -136,7 +136,8 @@ pub(crate) fn with_key_advice(detail: &str) -> String {
 /// Why the server rejected the key of a login or an invitation, and how to get another one.
 pub(crate) fn with_login_advice(detail: &str) -> String {
     format!(
-        "{detail} (run tenure login again; an operator can print a new invitation: tenure keys rotate NAME --invite)"
+        "{detail} (run tenure login again; an operator can print a new invitation: tenure keys rotate NAME --invite, \
+         or tenure keys add if the key is gone)"
     )
 }
 

@@ -86,11 +86,11 @@ pub enum NotInstalled {
     /// The URL is invalid.
     #[error("invalid URL: {0}")]
     Url(#[source] Cause),
-    /// The server rejected the user or the statement.
-    #[error("rejected by the server: {0}")]
+    /// The database rejected the user or the statement.
+    #[error("rejected by the database: {0}")]
     Refused(#[source] Cause),
-    /// The server cannot be reached.
-    #[error("cannot reach the server: {0}")]
+    /// The database cannot be reached.
+    #[error("cannot reach the database: {0}")]
     Unavailable(#[source] Cause),
 }
 

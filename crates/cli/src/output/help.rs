@@ -62,7 +62,9 @@ fn hide_connection(command: Command) -> Command {
     let has = |flag: &Arg| command.get_arguments().any(|own| own.get_id() == flag.get_id());
     let hidden: Vec<_> =
         flags.filter(|flag| !has(flag)).map(|flag| flag.clone().hide(true)).collect();
-    command.args(hidden).help_template(format!("{COMMAND_TEMPLATE}{CONNECTION_HINT}"))
+    let has_own_url = command.get_arguments().any(|own| own.get_id() == "url");
+    let hint = if has_own_url { "" } else { CONNECTION_HINT };
+    command.args(hidden).help_template(format!("{COMMAND_TEMPLATE}{hint}"))
 }
 
 /// The everyday commands, and the names of the others.
@@ -136,6 +138,14 @@ mod tests {
     fn unlock_leads_to_release_and_break() {
         let error = CommandLine::command().try_get_matches_from(["tenure", "unlock"]).unwrap_err();
         assert!(format_error(&error).contains("'release' ends your own grant, 'break'"));
+    }
+
+    #[test]
+    #[cfg(feature = "sql")]
+    fn command_with_its_own_url_does_not_point_to_login() {
+        let words = ["tenure", "guard", "sql", "--help"];
+        let help = CommandLine::command().try_get_matches_from(words).unwrap_err().to_string();
+        assert!(help.contains("--url") && !help.contains("login"), "{help}");
     }
 
     #[test]

@@ -92,7 +92,7 @@ fn rename_options(url: &mut StoreUrl) -> Result<Vec<Encryption>, BadUrl> {
                 continue;
             }
             Some(Meaning::Mode) => {
-                let modes = "`on` or `off`, or for SQL `prefer`, `require` or `verify-ca`";
+                let modes = "`on` or `off`, or for SQL `disable`, `prefer`, `require`, `verify-ca` or `verify-full`";
                 let unknown = || wrong(format!("is invalid: `{name}` must be {modes}"));
                 demands.push(Encryption::parse(&value).ok_or_else(unknown)?);
                 continue;
