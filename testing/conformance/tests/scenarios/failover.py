@@ -170,8 +170,15 @@ async def expect_move(fixture: Fixture, ttl: float, url: str, fault: Callable[[]
 
 
 async def hold_behind_one_address(fixture: Fixture) -> tuple[Driver, int]:
-    """Acquires the lock `a`, and others at the same time, so that a pool has many connections to the first node."""
+    """Acquires the lock `a`, and others in overlapping requests, so that a pool has many connections to one node."""
     driver = await fixture.start_driver(TTL, await fixture.one_address())
-    others = [f"other{number}" for number in range(20)]
-    token, *_ = await asyncio.gather(*(driver.acquire(name) for name in ["a", *others]))
+    token = await driver.acquire("a")
+    fixture.proxy.response_faults["acquire"] = delay(1)
+    others = []
+    for number in range(20):
+        others.append(asyncio.create_task(driver.acquire(f"other{number}")))
+        # Real time: acquires that are ready together would share a request.
+        await asyncio.sleep(0.03)
+    await asyncio.gather(*others)
+    del fixture.proxy.response_faults["acquire"]
     return driver, token

@@ -37,9 +37,11 @@ async def waiter_is_served_while_its_wait_is_refused(fixture: Fixture) -> None:
     await driver.expect_grant("waiter")
 
 
-@rule(30, finds={"stays_at_overload": NO_REPLY}, nodes=3)
+@rule(30, finds={"stays_at_overload": f"{NO_REPLY}|stays at the overloaded node"}, nodes=3)
 async def client_without_grants_leaves_an_overloaded_node(fixture: Fixture) -> None:
     first = fixture.cluster.nodes[0]
     fixture.proxy.request_faults["acquire"] = when(lambda each: each.node is first, respond(OVERLOADED))
     driver = await fixture.start_driver(LONG_TTL)
     await driver.acquire("a")
+    # The node closes a connection on which it gets no request, so any client can get away in the end.
+    assert sum(each.node is first for each in fixture.proxy.received("acquire")) <= 5, "it stays at the overloaded node"
