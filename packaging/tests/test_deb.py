@@ -21,6 +21,15 @@ def test_first_lock_is_granted_within_a_minute(debian: Path, record_property: Ca
         assert "_tenure" in machine.run("source /usr/share/bash-completion/completions/tenure; complete -p tenure")
 
 
+def test_tutorial_takes_its_first_lock_after_the_installation(debian: Path) -> None:
+    [serve], [lock] = (examples(step, "learn/start.md") for step in ["1. Start a server", "2. Take a lock"])
+    with boot(debian) as machine:
+        machine.run(f"{INSTALL}sudo systemctl stop tenure")
+        machine.run(f"touch ~/output; ({serve}) > ~/output 2>&1 &")
+        wait_until("the server has started", lambda: "serving at" in machine.run("cat ~/output"))
+        assert machine.run(f"cd ~/tenure-tutorial\n{lock}") == "my turn, with token 1"
+
+
 def test_first_key_is_only_for_root_and_the_default_address(debian: Path) -> None:
     with boot(debian) as machine:
         machine.run(INSTALL)
