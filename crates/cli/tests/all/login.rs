@@ -5,6 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use tempfile::{TempDir, tempdir};
+use tenure_test_databases::free_port;
 
 use crate::server::{Server, TENURE, clean, eventually, run, run_with_input};
 
@@ -83,6 +84,17 @@ fn replaced_key_asks_for_a_new_invitation() {
         assert_eq!(done.code, 77, "{arguments}: {}", done.stderr);
         assert!(done.stderr.contains("keys rotate NAME --invite"), "{arguments}: {}", done.stderr);
         assert!(!done.stderr.contains(".tenure-"), "a temporary file: {}", done.stderr);
+    }
+}
+
+#[test]
+fn dead_server_does_not_hide_that_another_rejects_the_key() {
+    let (server, home) = (Server::start(), tempdir().unwrap());
+    let (live, dead) = (&server.url, format!("http://127.0.0.1:{}", free_port()));
+    for url in [format!("{dead},{live}"), format!("{live},{dead}")] {
+        let mut ls = tenure(&home, &format!("ls --connect-timeout 3s --url {url}"));
+        let done = run(ls.env("TENURE_API_KEY", "a-key-that-nobody-knows"));
+        assert!(done.code == 69 && done.stderr.contains("rejects the API key"), "{}", done.stderr);
     }
 }
 

@@ -319,9 +319,21 @@ async fn first_result<T>(
 /// another key or certificate must not cost the client its locks.
 fn worth_reporting(before: Option<Failure>, now: Failure) -> Failure {
     match before {
-        Some(before) if now.rejects_client() => before,
+        Some(before) if now.rejects_client() => with_rejected_key(before, &now),
         // A new connection may fail for a reason that says less.
         Some(before) if before.is_of(Obstacle::Restart) => before,
-        _ => now,
+        Some(before) => with_rejected_key(now, &before),
+        None => now,
     }
+}
+
+/// Lets the text of an outage say that another server has rejected the key, which the user can correct.
+fn with_rejected_key(mut failure: Failure, other: &Failure) -> Failure {
+    if let Failure::Unavailable { why, obstacle: Obstacle::Outage, .. } = &mut failure
+        && other.is_of_key()
+    {
+        let cause = other.cause();
+        *why = format!("one server is unavailable, and another rejects the API key ({cause})");
+    }
+    failure
 }
