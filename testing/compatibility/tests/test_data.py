@@ -15,7 +15,8 @@ LOG, SQLITE = "--data data", "--store sqlite:locks.db"
 # The format version of the last programs that do not report theirs.
 UNREPORTED_FORMAT_VERSION = 4
 DATA_OF_ANOTHER_VERSION = 65
-# From format version 9 on, an old program refuses the tables of PostgreSQL before it reads a record.
+# A program below this format version refuses the tables of PostgreSQL before it reads a record.
+FORMAT_VERSION_OF_TABLES = 9
 TABLES_OF_ANOTHER_VERSION = 69
 
 backends = pytest.mark.parametrize("backend", [LOG, SQLITE])
@@ -35,7 +36,8 @@ def held_back(old: Path) -> str:
 def assert_refused_only_if_newer(earlier: Shell, backend: str, version: int) -> None:
     """`version`: the format version of the data."""
     if version > format_version(earlier.program):
-        expected = TABLES_OF_ANOTHER_VERSION if "postgres:" in backend else DATA_OF_ANOTHER_VERSION
+        refuses_tables = "postgres:" in backend and format_version(earlier.program) < FORMAT_VERSION_OF_TABLES
+        expected = TABLES_OF_ANOTHER_VERSION if refuses_tables else DATA_OF_ANOTHER_VERSION
         assert earlier.status_of_server(backend) == expected
     else:
         with earlier.serve(backend) as shell:
