@@ -769,7 +769,7 @@ fn inline_commands_have_valid_flags() {
         let text = std::fs::read_to_string(page).unwrap();
         // Every other part is a fenced block.
         let sentences: String = text.split("```").step_by(2).collect();
-        let quoted = sentences.split('`').skip(1).step_by(2);
+        let quoted = sentences.split('`').skip(1).step_by(2).flat_map(|code| code.split(" | "));
         let quoted = quoted.map(|code| code.split_whitespace().collect::<Vec<_>>().join(" "));
         let is_command = |code: &String| code.starts_with("tenure ") && !code.contains("COMMAND");
         commands.extend(quoted.filter(is_command));
