@@ -232,7 +232,7 @@ def test_nobody_else_can_reach_the_socket(sqlite: str) -> None:
         assert os.stat(os.path.dirname(program.find_socket(None).result())).st_mode & 0o077 == 0
         command = Path(f"/proc/{child(locks)}/cmdline").read_text()
         assert program._key not in command
-        assert subprocess.run(["pgrep", "-f", program._key], check=False, capture_output=True).stdout == b""
+        assert subprocess.run(["pgrep", "-f", "--", program._key], check=False, capture_output=True).stdout == b""
 
 
 @pytest.mark.parametrize("missing", ["os.getuid", "signal.pthread_sigmask", "socket.AF_UNIX"])
