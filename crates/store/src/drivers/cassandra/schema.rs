@@ -73,10 +73,7 @@ pub(super) async fn prepare(
     }
     // Without enough live replicas, no statement on the keyspace can succeed.
     setup.replicas().await?;
-    let id = match setup.found_id().await? {
-        Some(id) => id,
-        None => setup.create().await.map_err(about_tablets)?,
-    };
+    let id = setup.find_or_create().await.map_err(about_tablets)?;
     let survives = setup.replicas().await?.map_or(Survives::Restart, Replicas::survives);
     let sync = if is_scylla { None } else { setup.sync_warning().await };
     let warnings = sync.into_iter().chain(known_fault(is_scylla, &release)).collect();
@@ -104,23 +101,13 @@ impl SchemaSetup<'_> {
         release.map(|(release,)| release).ok_or_else(|| self.unfit("it reports no version".into()))
     }
 
-    /// The id of existing tables; `None` if there are none or if another process is creating them at the moment.
+    /// The id of the tables; `None` until their creation is complete.
     async fn found_id(&self) -> Result<Option<String>, OpenError> {
-        if !self.has_table(self.keyspace, "tenure_meta").await? {
-            return Ok(None);
-        }
         let text =
             format!("SELECT version, id FROM \"{}\".tenure_meta WHERE one = 0", self.keyspace);
         let mut statement = Statement::new(text);
         statement.set_consistency(Consistency::Serial);
-        let rows = match self.ask::<(i32, String)>(statement, &()).await {
-            // A node lists a new table shortly before it accepts statements on it.
-            Err(OpenError::Unfit { why, .. }) if why.contains("tenure_meta does not exist") => {
-                return Ok(None);
-            }
-            rows => rows?,
-        };
-        match rows.into_iter().next() {
+        match self.ask::<(i32, String)>(statement, &()).await?.into_iter().next() {
             None => Ok(None),
             Some((VERSION, id)) => Ok(Some(id)),
             Some((other, _)) => Err(self.unfit(format!(
@@ -131,17 +118,24 @@ impl SchemaSetup<'_> {
         }
     }
 
-    /// The row with the version is written last, and only once: when it exists, all tables exist.
-    async fn create(&self) -> Result<String, OpenError> {
-        if self.ask::<(String,)>(FIND_KEYSPACE, &(self.keyspace,)).await?.is_empty() {
-            self.create_keyspace().await?;
+    /// Returns the id of the tables. The row with the version is written last, and only once: when it exists, all
+    /// tables exist.
+    async fn find_or_create(&self) -> Result<String, OpenError> {
+        let [meta, rows, news] = TABLES;
+        // A node lists a new table before it accepts statements on it, so only the next table proves that the first is
+        // ready. A second `CREATE` waits for that of another process.
+        let is_ready = self.has_table(self.keyspace, "tenure_meta").await?
+            && self.has_table(self.keyspace, "tenure_rows").await?;
+        if !is_ready {
+            if self.ask::<(String,)>(FIND_KEYSPACE, &(self.keyspace,)).await?.is_empty() {
+                self.create_keyspace().await?;
+            }
+            self.create_tables(&[meta]).await?;
         }
-        for table in TABLES {
-            let (name, columns) = table.split_once(' ').expect("each has a name and columns");
-            let name = format!("\"{}\".{name}", self.keyspace);
-            self.change(format!("CREATE TABLE IF NOT EXISTS {name} {columns}")).await?;
+        if let Some(id) = self.found_id().await? {
+            return Ok(id);
         }
-        self.change_agreed().await?;
+        self.create_tables(&[rows, news]).await?;
         let text = format!(
             "INSERT INTO \"{}\".tenure_meta (one, version, id) VALUES (0, {VERSION}, ?) IF NOT EXISTS",
             self.keyspace
@@ -198,7 +192,12 @@ impl SchemaSetup<'_> {
         changed.map(drop).map_err(|error| of_preparation(self.url, &error))
     }
 
-    async fn change_agreed(&self) -> Result<(), OpenError> {
+    /// Returns when all nodes have the tables.
+    async fn create_tables(&self, tables: &[&str]) -> Result<(), OpenError> {
+        let keyspace = self.keyspace;
+        for table in tables {
+            self.change(format!("CREATE TABLE IF NOT EXISTS \"{keyspace}\".{table}")).await?;
+        }
         let agreed = self.session.await_schema_agreement().await;
         agreed.map(drop).map_err(|error| of_preparation(self.url, &error.into()))
     }
