@@ -46,7 +46,8 @@ fn two_servers_share_redis_locks_over_each_database() {
         assert_eq!(one.ask(&format!("{RELEASE} deploy bob")), "$-1");
         assert_eq!(one.ask(&format!("{RELEASE} deploy ann")), ":1");
         assert_eq!(other.ask("SET deploy bob NX"), "+OK");
-        assert_eq!(one.ask("PEXPIRE deploy 500"), ":1");
+        // If the write takes longer than the new TTL, the server closes the connection without a reply.
+        assert_eq!(one.ask("PEXPIRE deploy 3000"), ":1");
         eventually("the shortened lock expires", || other.ask("SETNX deploy eve") == ":1");
     }
 }

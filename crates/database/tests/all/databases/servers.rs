@@ -6,7 +6,7 @@ use tenure_core::SubmitError;
 use tenure_database::{Database, Scope};
 use tenure_runtime::SystemRuntime;
 use tenure_store::vet::Proxy;
-use tenure_store::{OpenError, Store};
+use tenure_store::{OpenError, Store, StoreError};
 use tenure_test_databases::etcd::Etcd;
 use tenure_test_databases::postgres::Postgres;
 use tenure_test_databases::redis::Redis;
@@ -146,9 +146,19 @@ fn alarm(etcd: &Etcd, action: &str) {
     etcd.members[0].ask("POST", "/v3/maintenance/alarm", &body).unwrap();
 }
 
-/// A coordinator of a server, on the clock of this machine.
+/// A coordinator of a server, on the clock of this machine. It is retried like [`open_store`].
 pub(crate) async fn real_coordinator(store: &Arc<dyn Store>) -> Database {
-    try_coordinator(store, Scope::All, Arc::new(SystemRuntime::current())).await.unwrap()
+    expect_soon(async {
+        loop {
+            match try_coordinator(store, Scope::All, Arc::new(SystemRuntime::current())).await {
+                Err(tenure_database::OpenError::Store(
+                    StoreError::Unavailable(_) | StoreError::Unknown(_),
+                )) => {}
+                opened => return opened.unwrap(),
+            }
+        }
+    })
+    .await
 }
 
 /// Whether the request was not executed, or its outcome is unknown.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tenure_core::{
-    Acquire, Answer, Cancel, Command, EndSession, EndedBy, Granted, Life, Release, Renew,
+    Acquire, Answer, Cancel, Command, EndSession, EndedBy, Granted, Life, Refusal, Release, Renew,
     RequestName, SessionHandle, Settled, Superseded, Target, Token,
 };
 use tenure_database::Database;
@@ -125,6 +125,8 @@ impl StressTest {
         let reply = self.coordinator().submit(Command::OpenSession(Box::new(open))).await.ok()?;
         match reply.answer {
             Answer::Opened(opened) => Some(opened.session),
+            // Opening it took longer than its TTL.
+            Answer::Refused(refusal) if matches!(*refusal, Refusal::RequestFinished { .. }) => None,
             other => panic!("not opened: {other:?}"),
         }
     }
