@@ -30,6 +30,9 @@ const SOAK_SECONDS: &str = "TENURE_SOAK_SECONDS";
 /// The TTL of grants and sessions.
 const SHORT: Duration = Duration::from_millis(1_500);
 
+/// Each test keeps the processors busy. With several at once, most grants would expire before they arrive.
+static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 test_over! {
     postgres: misbehaving_clients_cause_no_overlap_and_no_stuck_lock,
         broken_connections_cause_no_overlap_and_no_stuck_lock;
@@ -306,6 +309,7 @@ fn soak() -> Duration {
 }
 
 async fn misbehaving_clients_cause_no_overlap_and_no_stuck_lock(server: Server) {
+    let _alone = ONE_AT_A_TIME.lock().await;
     let mut coordinators = Vec::new();
     for _ in 0..ENGINES {
         coordinators.push(real_coordinator(&server.store().await).await);
@@ -314,6 +318,7 @@ async fn misbehaving_clients_cause_no_overlap_and_no_stuck_lock(server: Server) 
 }
 
 async fn broken_connections_cause_no_overlap_and_no_stuck_lock(server: Server) {
+    let _alone = ONE_AT_A_TIME.lock().await;
     let (mut coordinators, mut proxies) = (Vec::new(), Vec::new());
     for _ in 0..ENGINES {
         let (proxy, store) = server.store_behind_proxy().await;
