@@ -5,7 +5,7 @@
 //! Each address of a page is replaced by a free loopback port, so that no request leaves this machine.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use serde_json::Value;
@@ -82,7 +82,7 @@ struct Running {
     address: Option<String>,
     /// What it prints once it has started.
     ready_text: &'static str,
-    output: std::path::PathBuf,
+    output: PathBuf,
     /// Its output according to the page.
     expected: String,
 }
@@ -182,10 +182,7 @@ impl Walkthrough {
                 self.run_in_shell(&format!("kill {}", old.process)).0 != "0"
             });
         }
-        let output = self.home.path().join(format!("output-{}", self.started));
-        let started = format!("{command} </dev/null >{} 2>&1 &\necho $!", output.display());
-        let process = self.run_in_shell(&started).1.trim().to_owned();
-        self.started += 1;
+        let (process, output) = self.run_in_background(command);
         self.running.push(Running {
             command: command.to_owned(),
             process,
@@ -204,7 +201,7 @@ impl Walkthrough {
         for Running { command, process, ready_text, output, .. } in self.running.clone() {
             eventually(&command, || {
                 let has_ended = self.run_in_shell(&format!("kill -0 {process}")).0 != "0";
-                let actual = std::fs::read_to_string(&output).unwrap_or_default();
+                let actual = std::fs::read_to_string(&output).unwrap();
                 assert!(actual.contains(ready_text) || !has_ended, "it ended: {actual}");
                 actual.contains(ready_text)
             });
@@ -288,6 +285,16 @@ impl Walkthrough {
         }
     }
 
+    /// Starts a command in the shell and returns its process id and the file with its output.
+    fn run_in_background(&mut self, command: &str) -> (String, PathBuf) {
+        let output = self.home.path().join(format!("output-{}", self.started));
+        self.started += 1;
+        // The shell can print the id before the new process has opened the file.
+        std::fs::write(&output, "").unwrap();
+        let line = format!("{command} </dev/null >{} 2>&1 &\necho $!", output.display());
+        (self.run_in_shell(&line).1.trim().to_owned(), output)
+    }
+
     /// Runs the command of a crontab line in the small environment that cron provides.
     fn cron(&mut self, line: &str) {
         let command: Vec<_> = line.splitn(6, ' ').collect();
@@ -344,11 +351,8 @@ impl Walkthrough {
     /// Starts `tenure COMMAND NAME …`, and waits for its output or, if it has none, until it holds the lock.
     fn start_on_terminal(&mut self, command: &str, expected: &str) {
         println!("$ {command}");
-        let output = self.home.path().join(format!("output-{}", self.started));
-        self.started += 1;
         let line = with_terminal(&self.localized(command));
-        let line = format!("{line} </dev/null >{} 2>&1 &\necho $!", output.display());
-        let process = self.run_in_shell(&line).1.trim().to_owned();
+        let (process, output) = self.run_in_background(&line);
         self.running.push(Running {
             command: command.to_owned(),
             process,
@@ -362,7 +366,7 @@ impl Walkthrough {
             eventually(command, || self.run_in_shell(&is_held).0 == "0");
         }
         eventually(&format!("{command} shows\n{expected}"), || {
-            let shown = std::fs::read_to_string(&output).unwrap_or_default();
+            let shown = std::fs::read_to_string(&output).unwrap();
             self.is_like(expected, &without_escapes(&shown))
         });
     }
@@ -706,6 +710,7 @@ fn a_cluster_is_operated_as_printed() {
         page.dialogue(&examples[at("$ tenure cluster status")].text.replace("0.7:", "0.8:"));
     };
     page.follow_all(&examples[..failed], &[]);
+    eventually("the lock is held", || page.run_in_shell("tenure who -q demo").0 == "0");
     let third = page.fail("10.0.0.7");
     eventually("it is shown as down", || page.run_in_shell(STATUS).1.contains(" down "));
     page.start(&third, "");
