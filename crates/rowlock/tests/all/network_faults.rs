@@ -35,12 +35,12 @@ pub(crate) async fn lock_wait_timeout_is_reported_as_not_executed(fixture: Fixtu
     assert_eq!(row.atomic_key().get(), 1, "the first take came late");
 }
 
-/// A proxy, and a URL that leads through it.
+/// A proxy, and a URL that leads through it. Its timeout also limits the login.
 async fn proxied(fixture: &Fixture) -> (Proxy, String) {
     let port = fixture.server.port();
     let proxy = Proxy::to(port).await.unwrap();
     let url = fixture.url.replace(&format!(":{port}/"), &format!(":{}/", proxy.port()));
-    (proxy, format!("{url}?timeout=1"))
+    (proxy, format!("{url}?timeout=3"))
 }
 
 /// Rows that are accessed through a proxy, and the same rows without it.

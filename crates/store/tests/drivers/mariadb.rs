@@ -83,7 +83,7 @@ async fn a_silent_server_causes_a_timeout() {
 async fn a_paused_server_causes_a_timeout() {
     let server = start();
     let database = sql::new_database_with_tables(&server).await;
-    let store = open(&server, server.port, &database, "?timeout=2").await;
+    let store = open(&server, server.port, &database, sql::SHORT_TIMEOUT).await;
     server.server.pause().unwrap();
     assert!(matches!(store.get(&key("k")).await, Err(StoreError::Unavailable(_))));
     server.server.resume().unwrap();

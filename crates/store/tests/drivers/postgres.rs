@@ -131,7 +131,7 @@ async fn restoring_a_backup_causes_a_resync() {
 async fn a_locked_row_is_unavailable() {
     use sqlx::{ConnectOptions, Connection, Executor};
     let database = sql::new_database_with_tables(&*SERVER).await;
-    let store = open(&*SERVER, SERVER.port, &database, "?timeout=2").await;
+    let store = open(&*SERVER, SERVER.port, &database, sql::SHORT_TIMEOUT).await;
     create(&*store, "k").await;
     let options = sqlx::postgres::PgConnectOptions::new_without_pgpass()
         .host("127.0.0.1")

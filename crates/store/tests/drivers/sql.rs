@@ -16,6 +16,8 @@ use crate::operations::{
 
 /// Delay before a retry.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// For tests that wait for a timeout. It also limits the login, which takes seconds while other tests hash passwords.
+pub(crate) const SHORT_TIMEOUT: &str = "?timeout=6";
 
 /// A test server.
 pub(crate) trait Database: Send + Sync + 'static {
@@ -54,7 +56,7 @@ pub(crate) async fn new_database_with_tables<D: Database>(server: &D) -> String 
 
 pub(crate) async fn check_crash<D: Database>(server: &D) {
     let database = new_database_with_tables(server).await;
-    let store = open(server, server.port(), &database, "?timeout=3").await;
+    let store = open(server, server.port(), &database, SHORT_TIMEOUT).await;
     let mut watch = store.watch(all(), current_cursor(&*store).await);
     let kept = create(&*store, "kept").await;
     let reported = in_time(watch.next()).await.unwrap().unwrap();
@@ -79,7 +81,7 @@ pub(crate) async fn check_crash<D: Database>(server: &D) {
 pub(crate) async fn check_disconnect<D: Database>(server: &D) {
     let (database, proxy) =
         (new_database_with_tables(server).await, Proxy::to(server.port()).await.unwrap());
-    let store = open(server, proxy.port(), &database, "?timeout=3").await;
+    let store = open(server, proxy.port(), &database, SHORT_TIMEOUT).await;
     let direct = open(server, server.port(), &database, "").await;
     let topic = tenure_store::Topic::new("t").unwrap();
     let mut watch = store.watch(all(), current_cursor(&*store).await);
@@ -119,7 +121,7 @@ pub(crate) async fn check_disconnect<D: Database>(server: &D) {
 pub(crate) async fn check_lost_response<D: Database>(server: &D) {
     let (database, proxy) =
         (new_database_with_tables(server).await, Proxy::to(server.port()).await.unwrap());
-    let store = open(server, proxy.port(), &database, "?timeout=2").await;
+    let store = open(server, proxy.port(), &database, SHORT_TIMEOUT).await;
     let old = create(&*store, "k").await;
     proxy.hold_answers();
     let lost = store.write_if(&key("k"), Some("lost".into()), Expected::Revision(old)).await;
@@ -135,7 +137,7 @@ pub(crate) async fn check_lost_response<D: Database>(server: &D) {
 pub(crate) async fn check_late_write<D: Database>(server: &D) {
     let (database, proxy) =
         (new_database_with_tables(server).await, Proxy::to(server.port()).await.unwrap());
-    let store = open(server, proxy.port(), &database, "?timeout=2").await;
+    let store = open(server, proxy.port(), &database, SHORT_TIMEOUT).await;
     let direct = open(server, server.port(), &database, "").await;
     // Concurrently, so that two connections have prepared the statement.
     let prepared =
@@ -170,11 +172,11 @@ async fn write_twice(store: &dyn Store, name: &str) -> Revision {
 pub(crate) async fn check_silent_server<D: Database>(server: &D) {
     let (database, proxy) =
         (new_database_with_tables(server).await, Proxy::to(server.port()).await.unwrap());
-    let store = open(server, proxy.port(), &database, "?timeout=2").await;
+    let store = open(server, proxy.port(), &database, SHORT_TIMEOUT).await;
     proxy.hold_answers();
     assert!(matches!(in_time(store.get(&key("k"))).await, Err(StoreError::Unavailable(_))));
     let opened =
-        in_time(tenure_store::open(&url(server, proxy.port(), &database, "?timeout=2"))).await;
+        in_time(tenure_store::open(&url(server, proxy.port(), &database, SHORT_TIMEOUT))).await;
     assert!(matches!(opened, Err(OpenError::Unavailable { .. })));
     proxy.let_go();
     write_until_resolved(&*store, "after", Expected::Absent).await;
