@@ -2,14 +2,16 @@
 
 import itertools
 from collections.abc import Callable
+from types import SimpleNamespace
 from typing import Any
+from uuid import UUID
 
 import pytest
 from conftest import KEY, Proxy, Server, break_lock, eventually
 
 import tenure
-from tenure.neutron._repair import LOCK, Revisions, differences, repair
-from tenure.neutron._sender import Sender, SharedClient
+from tenure.neutron._repair import LOCK, Comparison, Revisions, is_mass_deletion, repair
+from tenure.neutron._sender import REQUEST_SECONDS_MAX, Sender, SharedClient
 
 
 class Networks:
@@ -36,22 +38,47 @@ class Networks:
         self.numbers.pop(id, None)
 
 
-def test_id_differs_unless_all_sides_have_the_same_revision() -> None:
-    states: list[Revisions] = [[], [("b", None)], [("b", 0)], [("b", 1)]]
-    for sides in itertools.product(states, repeat=3):
-        is_equal = sides[0] == sides[1] == sides[2] != [("b", None)]
-        assert list(differences(*([("a", 1), *side, ("c", 1)] for side in sides))) == ([] if is_equal else ["b"])
+def test_object_is_sent_unless_all_sides_agree_and_deleted_only_if_listed() -> None:
+    states: list[Revisions] = [{}, {"a": None}, {"a": 0}, {"a": 1}]
+    for neutron, controller, resources in itertools.product(states, repeat=3):
+        comparison = Comparison("port", neutron, controller, resources, set())
+        is_equal = neutron == controller == resources != {"a": None}
+        assert len(list(comparison.puts())) == bool(neutron and not is_equal)
+        assert len(list(comparison.deletions())) == bool(controller and not neutron)
 
 
-def test_comparison_does_not_read_a_whole_side() -> None:
-    side = iter([(id, 1) for id in "abcd"])
-    assert next(differences(side, [])) == "a"
-    assert next(side) == ("c", 1)
+@pytest.mark.parametrize(("listed", "most"), [(2, 1), (10, 9), (12, 10), (100, 10), (10_000, 1000)])
+def test_mass_deletion_is_all_or_more_than_ten_and_a_tenth(listed: int, most: int) -> None:
+    assert [is_mass_deletion(deleted, listed) for deleted in (0, most, most + 1)] == [False, False, True]
 
 
-def test_unsorted_list_of_the_controller_is_rejected(locks: tenure.Tenure) -> None:
-    with pytest.raises(ValueError, match="sorted by ID, but 'a' follows 'b'"):
-        repair(Sender(locks, Networks(a=1, b=1), Networks(b=1, a=1), 0))
+def test_list_can_have_uuids_and_numbers_as_text(locks: tenure.Tenure, monkeypatch: pytest.MonkeyPatch) -> None:
+    id, controller = UUID(int=1), Networks()
+    sender = Sender(locks, Networks(**{str(id): 1}), controller, 0)
+    repair(sender)
+    monkeypatch.setattr(controller, "revisions", {"network": [(id, "1")], "port": []}.get)
+    controller.before_put = pytest.fail
+    repair(sender)
+
+
+def test_database_that_is_emptied_during_a_round_deletes_nothing(locks: tenure.Tenure) -> None:
+    neutron, controller = Networks(a=2, b=2), Networks(a=1, b=1)
+    controller.before_put = lambda _: neutron.numbers.clear()
+    repair(Sender(locks, neutron, controller, 0))
+    assert controller.numbers == {"a": 2, "b": 1}
+
+
+def test_outage_is_remembered_for_one_request_and_a_limited_time(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    now = 0
+    monkeypatch.setattr("tenure.neutron._sender.time", SimpleNamespace(monotonic=lambda: now))
+    shared = SharedClient(lambda: tenure.Tenure(url, api_key=KEY))
+    for message in ("down", "earlier in this request"):
+        with pytest.raises(tenure.UnavailableError, match=message), shared.use("first"):
+            raise tenure.UnavailableError("down")
+    with shared.use("second"):
+        now = REQUEST_SECONDS_MAX
+    with shared.use("first") as client:
+        client.close()
 
 
 def test_repair_passes_over_busy_and_rejected_objects(locks: tenure.Tenure) -> None:

@@ -17,9 +17,11 @@ from harness.databases import MariaDb
 from page import block
 from services import PROGRAMS, SCRIPTS, Environment, Service, Worker, create_database
 
+PAGE_ADDRESS = "http://127.0.0.1:7420"
 SETTINGS = """
 [DEFAULT]
 core_plugin = ml2
+service_plugins = trunk
 auth_strategy = noauth
 api_paste_config = {prefix}/etc/neutron/api-paste.ini
 transport_url = fake:/
@@ -28,6 +30,8 @@ notify_nova_on_port_status_changes = false
 notify_nova_on_port_data_changes = false
 [database]
 connection = mysql+pymysql://{database}
+[ml2_type_vlan]
+network_vlan_ranges = physnet1
 [oslo_concurrency]
 lock_path = {directory}
 """
@@ -53,6 +57,8 @@ class Controller:
         self.delays: dict[str, Delay] = {}
         self.reached: list[str] = []
         self.notifications: list[dict[str, Any]] = []
+        self.page_rows = 1000
+        self.edit_list: Callable[[list[Any]], list[Any]] = list
 
     def reach(self, point: str) -> None:
         self.reached.append(point)
@@ -77,10 +83,11 @@ class Controller:
         self.objects.pop(id, None)
         self.tokens[id].append(token)
 
-    def page(self, kind: str, after: str) -> list[tuple[str, int]]:
+    def page(self, kind: str, offset: int) -> list[Any]:
         self.reach(f"list {kind}")
         values = [value for value in self.objects.copy().values() if ("network_id" in value) == (kind == "port")]
-        return sorted((value["id"], value["revision_number"]) for value in values if value["id"] > after)[:1000]
+        entries = self.edit_list(sorted((value["id"], value["revision_number"]) for value in values))
+        return entries[offset : offset + self.page_rows]
 
     def notify(self, value: dict[str, Any]) -> None:
         self.notifications.append(value)
@@ -104,7 +111,7 @@ class Api:
     def __init__(self, worker: Worker) -> None:
         self.worker = worker
 
-    def begin_create(self, kind: str, **fields: str) -> Future[Any]:
+    def begin_create(self, kind: str, **fields: object) -> Future[Any]:
         return self.worker.begin("request", "POST", f"{kind}s", {kind: {"project_id": "project", **fields}})
 
     def begin_rename(self, kind: str, id: str, name: str) -> Future[Any]:
@@ -113,7 +120,7 @@ class Api:
     def begin_delete(self, kind: str, id: str) -> Future[Any]:
         return self.worker.begin("request", "DELETE", f"{kind}s/{id}")
 
-    def create(self, kind: str, **fields: str) -> str:
+    def create(self, kind: str, **fields: object) -> str:
         code, body = self.begin_create(kind, **fields).result(SOON)
         assert code == 201, body
         return str(body[kind]["id"])
@@ -121,14 +128,20 @@ class Api:
     def create_port(self) -> str:
         return self.create("port", network_id=self.create("network"))
 
+    def create_ports(self, count: int, **fields: object) -> list[str]:
+        """In a new network."""
+        network = self.create("network")
+        return sorted(self.create("port", network_id=network, **fields) for _ in range(count))
+
     def all(self, kind: str) -> list[dict[str, Any]]:
         return list(self.worker.call("request", "GET", f"{kind}s")[1][f"{kind}s"])
 
     def statuses(self) -> list[str]:
         return [network["status"] for network in self.all("network")]
 
-    def repair(self) -> None:
-        self.worker.call("repair")
+    def repair(self) -> str:
+        """Returns the log of the round."""
+        return str(self.worker.call("logged_repair"))
 
 
 class Neutron:
@@ -140,8 +153,8 @@ class Neutron:
         self._environment, self._mariadb, self._directory = environment, mariadb, directory
         settings = SETTINGS.format(prefix=sys.prefix, directory=directory, database=create_database(mariadb, "neutron"))
         (directory / "neutron.conf").write_text(settings)
-        ml2 = block("[ml2]", "neutron.md").replace("openvswitch,", "").replace("KEY", KEY)
-        ml2 = ml2.replace("http://127.0.0.1:7420", environment.variables["TENURE_URL"])
+        ml2 = block("[ml2]", "neutron.md").replace("KEY", KEY)
+        ml2 = ml2.replace(PAGE_ADDRESS, environment.variables["TENURE_URL"])
         (directory / "ml2_conf.ini").write_text(ml2)
         environment.run(f"{SCRIPTS}/neutron-db-manage --config-file neutron.conf upgrade heads", directory)
         self.controller = controller = Controller()
@@ -170,8 +183,11 @@ class Neutron:
             for statement in statements:
                 connection.cursor().execute(statement)
 
+    def empty_database(self) -> None:
+        self.execute(*(f"DELETE FROM {table}" for table in ("trunks", "ports", "subnets", "networks")))
+
     def clear(self) -> None:
-        self.execute("DELETE FROM ports", "DELETE FROM subnets", "DELETE FROM networks")
+        self.empty_database()
         self.controller.reset()
 
 

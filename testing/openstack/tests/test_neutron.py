@@ -5,6 +5,7 @@ Two tests of the repair have the copied driver of 0.2.0 as their control: the co
 The other tests show what the driver does, and do not claim that it needs Tenure for that.
 """
 
+import configparser
 import contextlib
 import itertools
 import shutil
@@ -19,7 +20,7 @@ from conftest import KEY, SOON, Server, eventually
 
 import tenure
 from harness.databases import MariaDb, Postgres
-from neutron_setup import Api, Controller, Neutron, fork
+from neutron_setup import PAGE_ADDRESS, Api, Controller, Neutron, fork
 from page import ROOT, block
 from services import PROGRAMS, SCRIPTS, Environment, Service
 
@@ -55,6 +56,11 @@ def neutron(environment: Environment, mariadb: MariaDb, tmp_path_factory: pytest
         yield Neutron(cleanup, environment, mariadb, directory)
 
 
+@pytest.fixture(scope="module")
+def url(server: Server) -> str:
+    return str(page_settings("[ml2]")["url"]).replace(PAGE_ADDRESS, server.url)
+
+
 @pytest.fixture(autouse=True)
 def controller(neutron: Neutron) -> Controller:
     neutron.clear()
@@ -68,7 +74,7 @@ def service(neutron: Neutron) -> Iterator[Service]:
 
 
 @pytest.fixture(scope="module")
-def pairs(service: Service, server: Server, tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Pair]]:
+def pairs(service: Service, url: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, Pair]]:
     with contextlib.ExitStack() as cleanup:
 
         def fork_pair(url: str | None) -> Pair:
@@ -77,7 +83,7 @@ def pairs(service: Service, server: Server, tmp_path_factory: pytest.TempPathFac
 
         postgres = Server(cleanup, tmp_path_factory.mktemp("postgres"), f"--store={Postgres(cleanup).url}")
         postgres.start()
-        yield {"built-in": fork_pair(server.url), "postgres": fork_pair(postgres.url), "control": fork_pair(None)}
+        yield {"built-in": fork_pair(url), "postgres": fork_pair(postgres.url), "control": fork_pair(None)}
 
 
 @pytest.fixture
@@ -92,15 +98,22 @@ def api(pair: Pair) -> Api:
 
 @pytest.fixture(scope="module")
 def copied_service(neutron: Neutron) -> Iterator[Service]:
-    with neutron.start("[ml2]\nmechanism_drivers = ordered") as service:
+    with neutron.start("[ml2]\nmechanism_drivers = openvswitch,ordered") as service:
         yield service
 
 
 @pytest.fixture(scope="module")
-def copied(copied_service: Service) -> Iterator[Api]:
+def copied(copied_service: Service, url: str) -> Iterator[Api]:
     """A worker with the copied driver."""
-    with fork(copied_service) as api:
+    with fork(copied_service, url=url) as api:
         yield api
+
+
+def page_settings(text: str) -> dict[str, Any]:
+    """The section `[tenure]` of the block with this text."""
+    parser = configparser.ConfigParser()
+    parser.read_string(block(text, "neutron.md"))
+    return dict(parser["tenure"])
 
 
 def status(response: Future[Any]) -> int:
@@ -228,20 +241,21 @@ def test_network_shows_build_until_the_controller_has_it(api: Api, controller: C
 
 
 def test_network_shows_deleting_in_neutron_and_then_in_tenure(
-    api: Api, controller: Controller, environment: Environment
+    api: Api, controller: Controller, environment: Environment, server: Server
 ) -> None:
+    commands = block("tenure resource ls", "neutron.md").replace(PAGE_ADDRESS, server.url)
     network = api.create("network")
     api.create("port", network_id=network, device_owner="network:dhcp")
     with controller.delaying("delete port", lambda: api.begin_delete("network", network)) as deletion:
         assert status(api.begin_rename("network", network, "new")) == 200
         assert api.statuses() == ["DELETING"]
-        assert "DELETING" in environment.run(block("tenure resource ls", "neutron.md"), ROOT)
+        assert "DELETING" in environment.run(commands, ROOT)
     assert (status(deletion), controller.objects) == (204, {})
 
     network = api.create("network")
     with controller.delaying("delete network", lambda: api.begin_delete("network", network)):
         assert api.statuses() == []
-        assert "DELETING" in environment.run(f"tenure resource ls network | grep {network}", ROOT)
+        assert "DELETING" in environment.run(f"({commands}) | grep {network}", ROOT)
 
 
 def test_network_in_use_stays_active(api: Api) -> None:
@@ -324,7 +338,7 @@ def test_wrong_setting_is_rejected_at_the_start(
 def test_page_has_the_options_of_the_sample_configuration(environment: Environment) -> None:
     sample = environment.run("python -m oslo_config.generator --namespace tenure.neutron", ROOT)
     page = (ROOT / "docs/program/neutron.md").read_text()
-    for name, default in (("wait", 60), ("repair_interval", 30)):
+    for name, default in (("wait", 60), ("repair_interval", 30), ("repair_dry_run", "false"), ("allowed_deletions", 0)):
         assert f"#{name} = {default}\n" in sample
         assert f"| `{name}` | {default} |" in page
 
@@ -431,6 +445,213 @@ def test_periodic_worker_continues_after_a_failed_round(
         controller.failing.clear()
         eventually(lambda: len(controller.objects) == 2)
     assert has_converged(api, controller)
+
+
+def test_one_round_repairs_a_controller_that_pages_by_offset(api: Api, controller: Controller) -> None:
+    for port in api.create_ports(8)[::2]:
+        del controller.objects[port]
+    controller.page_rows = 2
+    api.repair()
+    assert has_converged(api, controller)
+
+
+LISTS: dict[str, Callable[[list[Any]], list[Any]]] = {
+    "unsorted": lambda entries: entries[::-1],
+    "repeated": lambda entries: sorted(entries * 2),
+    "no revision": lambda entries: [(id, None) for id, _ in entries],
+    "empty revision": lambda entries: [(id, "") for id, _ in entries],
+    "no ID": lambda entries: [(None, 1), ("", 1), None, ("a", 1, 2), *entries],
+    "ID that Tenure rejects": lambda entries: [("a\n" * 1000, 1), *entries],
+}
+
+
+@pytest.mark.parametrize("name", LISTS)
+def test_unusual_entry_stops_no_other_object(api: Api, controller: Controller, name: str) -> None:
+    api.create("network")
+    del controller.objects[api.create_port()]
+    controller.edit_list = LISTS[name]
+    api.repair()
+    assert has_converged(api, controller)
+
+
+def test_network_that_neutron_cannot_read_stops_no_other(neutron: Neutron, api: Api, controller: Controller) -> None:
+    api.create("network", description="damaged")
+    port = api.create_port()
+    del controller.objects[port]
+    neutron.execute("SET foreign_key_checks = 0", "DELETE FROM standardattributes WHERE description = 'damaged'")
+    api.repair()
+    assert port in controller.objects
+
+
+def test_port_that_is_too_large_for_a_resource_is_sent_once(neutron: Neutron, api: Api, controller: Controller) -> None:
+    port = api.create_port()
+    neutron.execute(
+        "INSERT INTO extradhcpopts (id, port_id, opt_name, opt_value)"
+        f" SELECT UUID(), '{port}', seq, REPEAT('x', 255) FROM seq_1_to_1000"
+    )
+    assert status(api.begin_rename("port", port, "large")) == 200
+    assert len(controller.objects[port]["extra_dhcp_opts"]) == 1000
+    controller.reached.clear()
+    api.repair()
+    assert "put port" not in controller.reached
+
+
+def test_subports_arrive_only_with_the_next_change_of_their_parent(api: Api, controller: Controller) -> None:
+    parent, child = api.create_ports(2)
+    trunk = api.create("trunk", port_id=parent)
+    body = {"sub_ports": [{"port_id": child, "segmentation_type": "vlan", "segmentation_id": 5}]}
+    assert api.worker.call("request", "PUT", f"trunks/{trunk}/add_subports", body)[0] == 200
+    api.repair()
+    assert child not in str(controller.objects[parent])
+    assert status(api.begin_rename("port", parent, "new")) == 200
+    assert child in str(controller.objects[parent])
+
+
+# What the repair must not delete.
+
+
+def test_empty_database_deletes_nothing_until_the_operator_allows_it(
+    neutron: Neutron, service: Service, api: Api, controller: Controller, locks: tenure.Tenure
+) -> None:
+    ports = api.create_ports(20)
+    neutron.empty_database()
+    log = api.repair()
+    assert len(controller.objects) == 21
+    assert f"ERROR {block('refuses', 'neutron.md').strip()}" in log
+    permission = page_settings("allowed_deletions")
+    with fork(service, **page_settings("repair_dry_run"), **permission) as showing:
+        assert showing.repair().count("would delete") == 21
+    with fork(service, allowed_deletions=20) as too_few:
+        assert "`allowed_deletions = 21`" in too_few.repair()
+    assert len(controller.objects) == 21
+    assert set(ports) <= {one.id for one in locks.resources("port").list(status="ACTIVE")}
+    with fork(service, **permission) as allowed:
+        assert allowed.repair().count("WARNING deleted the") == 21
+    assert controller.objects == {}
+
+
+def test_database_of_another_cloud_changes_nothing(
+    neutron: Neutron, service: Service, api: Api, controller: Controller, server: Server
+) -> None:
+    api.create_port()
+    before = controller.objects.copy()
+    neutron.clear()
+    with fork(service, url=f"{server.url}?prefix=region2.") as other:
+        other.create_ports(3)
+    controller.objects = before.copy()
+    for _ in range(2):
+        api.repair()
+        assert controller.objects == before
+
+
+def test_old_backup_deletes_and_reverts_nothing_while_updates_continue(
+    neutron: Neutron, api: Api, controller: Controller
+) -> None:
+    api.create_ports(6, name="created later")
+    api.create_ports(5, description="changed later")
+    lost, *_ = api.create_ports(10)
+    before = controller.objects.copy()
+    neutron.execute(
+        "DELETE FROM ports WHERE name = 'created later'",
+        "UPDATE standardattributes SET revision_number = 0 WHERE description = 'changed later'",
+    )
+    del controller.objects[lost]
+    log = api.repair()
+    assert controller.objects == before
+    assert "11 of the controller's 23 objects" in log
+
+
+def test_half_imported_database_changes_nothing(neutron: Neutron, api: Api, controller: Controller) -> None:
+    api.create_ports(12)
+    before = controller.objects.copy()
+    for rows in ("ports LIMIT 11", "standardattributes WHERE resource_type IN ('networks', 'ports')"):
+        neutron.execute("SET foreign_key_checks = 0", f"DELETE FROM {rows}")
+        api.repair()
+        assert controller.objects == before
+
+
+def test_repair_leaves_objects_that_the_list_omits(
+    neutron: Neutron, api: Api, controller: Controller, locks: tenure.Tenure
+) -> None:
+    intact, failed = api.create_ports(2)
+    controller.failing.add("put port")
+    assert status(api.begin_rename("port", failed, "new")) == 200
+    neutron.empty_database()
+    controller.edit_list = lambda _: []
+    api.repair()
+    assert len(controller.objects) == 3
+    assert [bool(locks.resources("port").get(port)) for port in (intact, failed)] == [True, False]
+
+
+# Beside Open vSwitch.
+
+
+def observe_hooks(api: Api, vlan: int) -> dict[str, object]:
+    """The results that ML2 gets by asking all drivers."""
+    call = api.worker.call
+    call("add_agent", "near", "physnet1")
+    call("add_agent", "far", "physnet2")
+    provider = {"network_type": "vlan", "physical_network": "physnet1", "segmentation_id": vlan}
+    network = api.create("network", **{f"provider:{name}": value for name, value in provider.items()})
+    api.create("subnet", network_id=network, cidr="10.0.0.0/24", ip_version="4")
+    addresses: list[dict[str, object]] = [{}, {"fixed_ips": []}]
+    ports = [
+        api.begin_create("port", network_id=network, **{"binding:host_id": host}, **fields).result(SOON)[1]["port"]
+        for host, fields in itertools.product(["near", "far"], addresses)
+    ]
+    return {
+        "hosts": call("hosts_for_dhcp", network, ["far", "near"]),
+        "extensions": sorted(one["alias"] for one in api.all("extension")),
+        "bindings": [(port["binding:vif_type"], port["binding:vif_details"], port["status"]) for port in ports],
+        "new VLAN": call("request", "PUT", f"networks/{network}", {"network": {"provider:segmentation_id": vlan + 1}})[
+            0
+        ],
+        "nested VLANs": [status(api.begin_create("network", **{name: True})) for name in ("vlan_transparent", "qinq")],
+    }
+
+
+def test_driver_changes_no_result_of_open_vswitch(neutron: Neutron, api: Api) -> None:
+    with neutron.start("[ml2]\nmechanism_drivers = openvswitch") as service, fork(service) as plain:
+        expected = observe_hooks(plain, vlan=10)
+    assert (expected["hosts"], expected["new VLAN"]) == (["near"], 200)
+    assert observe_hooks(api, vlan=20) == expected
+    api.repair()
+    assert api.repair() == ""
+
+
+def test_driver_alone_allows_dhcp_on_all_hosts(neutron: Neutron) -> None:
+    settings = "[DEFAULT]\nservice_plugins =\n[ml2]\nmechanism_drivers = tenure"
+    with neutron.start(settings) as service, fork(service) as api:
+        assert api.worker.call("hosts_for_dhcp", api.create("network"), ["far", "near"]) == ["far", "near"]
+
+
+def test_request_for_several_objects_waits_for_tenure_once(
+    service: Service, controller: Controller, start: Callable[..., Server]
+) -> None:
+    server = start()
+    with fork(service, url=server.url) as api:
+        api.worker.call("add_agent", "near", "physnet1")
+        ports = api.create_ports(2, **{"binding:host_id": "near"})
+        dhcp, _ = api.create_ports(2, device_owner="network:dhcp")
+        server.stop()
+        controller.reached.clear()
+        deletion = api.begin_delete("network", controller.objects[dhcp]["network_id"])
+        api.worker.call("report_ports", "near", ports, [])
+        assert (status(deletion), controller.reached.count("begin")) == (204, 2)
+        server.start()
+        api.create("network")
+        api.repair()
+        assert [controller.objects[port]["status"] for port in ports] == ["ACTIVE"] * 2
+
+
+def test_outage_fails_a_binding_but_not_the_report_of_an_agent(api: Api, controller: Controller) -> None:
+    api.worker.call("add_agent", "near", "physnet1")
+    ports, unbound = api.create_ports(1, **{"binding:host_id": "near"}), api.create_port()
+    controller.failing.add("put port")
+    controller.reached.clear()
+    report = api.worker.call("report_ports", "near", ports, ports)
+    assert (report["failed_devices_down"], controller.reached.count("after_update port")) == ([], 2)
+    assert api.worker.call("request", "PUT", f"ports/{unbound}", {"port": {"binding:host_id": "near"}})[0] == 500
 
 
 # Beside copies of the driver in the manual of 0.2.0.

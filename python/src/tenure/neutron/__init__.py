@@ -26,4 +26,4 @@ class Controller(Protocol):
         """Deletes an object, and succeeds if it is missing."""
 
     def revisions(self, kind: Kind, /) -> Iterable[tuple[str, int]]:
-        """The `id` and `revision_number` of each object, sorted by ID. The repair deletes those that Neutron lacks."""
+        """The `id` and `revision_number` of each object, in any order. The repair deletes those that Neutron lacks."""

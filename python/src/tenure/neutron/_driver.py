@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from neutron.worker import PeriodicWorker
+from neutron_lib.api.definitions.portbindings import VIF_TYPE
 from neutron_lib.callbacks import events, priority_group, registry, resources
 from neutron_lib.context import get_admin_context
 from neutron_lib.db.api import CONTEXT_READER
@@ -23,6 +24,8 @@ OPTIONS = [
     _oslo.cfg.StrOpt("controller", help="The calls to the controller, as `module` or `module:object`."),
     _oslo.cfg.IntOpt("wait", default=60, min=0, help="Seconds that a request waits for others on the same object."),
     _oslo.cfg.IntOpt("repair_interval", default=30, min=1, help="Seconds from one round of the repair to the next."),
+    _oslo.cfg.BoolOpt("repair_dry_run", default=False, help="The repair only logs what it would do."),
+    _oslo.cfg.IntOpt("allowed_deletions", default=0, min=0, help="Allows a mass deletion of up to so many objects."),
 ]
 
 
@@ -45,33 +48,52 @@ class Driver(MechanismDriver):  # type: ignore[misc]
     def get_workers(self) -> list[Any]:
         return [PeriodicWorker(self.repair, self._settings.repair_interval, initial_delay=0, desc="Tenure's repair")]
 
+    def filter_hosts_with_segment_access(
+        self, _context: Any, _segments: Any, hosts: set[str], _agents: Any
+    ) -> set[str]:
+        """ML2 uses the union of the drivers' hosts for DHCP, and all hosts if any driver lacks this method."""
+        return set(hosts) if len(_oslo.cfg.CONF.ml2.mechanism_drivers) == 1 else set()
+
     def create_network_precommit(self, context: Any) -> None:
         _database.change_status_in(context.plugin_context, context.current["id"], ["ACTIVE"], "BUILD")
 
     def update_network_postcommit(self, context: Any) -> None:
-        with self._sender(self._settings.wait) as sender:
+        with self._sender(context) as sender:
             sender.send("network", context.current["id"])
 
-    def update_port_postcommit(self, context: Any) -> None:
-        with self._sender(self._settings.wait) as sender:
+    create_network_postcommit = update_network_postcommit
+
+    def create_port_postcommit(self, context: Any) -> None:
+        with self._sender(context) as sender:
             sender.send("port", context.current["id"])
 
-    create_network_postcommit = update_network_postcommit
-    create_port_postcommit = update_port_postcommit
+    def update_port_postcommit(self, context: Any) -> None:
+        old, new = context.original, context.current
+        try:
+            self.create_port_postcommit(context)
+        except Exception:
+            if old["status"] == new["status"] or old.get(VIF_TYPE) != new.get(VIF_TYPE):
+                raise
+            # After an exception, ML2 would never announce the status that an agent has reported.
+            log.exception("the status of the port %s is left to the repair", new["id"])
 
     def delete_network_postcommit(self, context: Any) -> None:
-        with self._sender(self._settings.wait) as sender:
+        with self._sender(context) as sender:
             sender.delete("network", context.current["id"])
 
     def delete_port_postcommit(self, context: Any) -> None:
-        with self._sender(self._settings.wait) as sender:
+        with self._sender(context) as sender:
             sender.delete("port", context.current["id"])
 
     def repair(self) -> None:
         try:
-            self._reset_failed_deletions()
-            with self._sender(wait_seconds=0) as sender:
-                _repair.repair(sender)
+            with self._client.use() as locks:
+                sender = Sender(locks, _database, self._controller, wait_seconds=0)
+                if self._settings.repair_dry_run:
+                    _repair.show(sender, self._settings.allowed_deletions)
+                else:
+                    self._reset_failed_deletions()
+                    _repair.repair(sender, self._settings.allowed_deletions)
         except Exception:
             # An exception would end the periodic worker.
             log.exception("this round of the repair has failed")
@@ -84,9 +106,9 @@ class Driver(MechanismDriver):  # type: ignore[misc]
         self._deleting = deleting - self._deleting
 
     @contextlib.contextmanager
-    def _sender(self, wait_seconds: float) -> Iterator[Sender]:
-        with self._client.use() as locks:
-            yield Sender(locks, _database, self._controller, wait_seconds)
+    def _sender(self, context: Any) -> Iterator[Sender]:
+        with self._client.use(context.plugin_context.request_id) as locks:
+            yield Sender(locks, _database, self._controller, self._settings.wait)
 
 
 def _load_controller(name: str | None) -> Controller:

@@ -18,7 +18,7 @@ def delete(kind: str, id: str, token: int) -> None:
 
 
 def revisions(kind: str) -> Iterator[tuple[str, int]]:
-    after = ""
-    while page := call(PORT, "page", kind, after):
+    offset = 0
+    while page := call(PORT, "page", kind, offset):
         yield from page
-        after = page[-1][0]
+        offset += len(page)

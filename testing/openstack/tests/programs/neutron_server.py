@@ -1,5 +1,6 @@
 """Neutron's API in workers that are forked after it has loaded its drivers."""
 
+import logging.handlers
 import re
 import sys
 import time
@@ -11,6 +12,7 @@ from controller import PORT
 from neutron.wsgi.api import application
 from neutron_control import NoTenure
 from neutron_lib.callbacks import events, registry, resources
+from neutron_lib.context import get_admin_context
 from neutron_lib.db import api as db
 from neutron_lib.plugins import directory
 from oslo_config import cfg
@@ -46,8 +48,7 @@ def report_event(kind: str, event: str, *_: object, **__: object) -> None:
 def report_wait(*arguments: Any, begin: Any = _resources.begin) -> Any:
     """A resource has no queue that would show a waiting request."""
     *_, wait = arguments
-    if wait:
-        call(PORT, "reach", "wait")
+    call(PORT, "reach", "wait" if wait else "begin")
     return begin(*arguments)
 
 
@@ -63,6 +64,31 @@ def repair() -> None:
     worker._check_func()
 
 
+def logged_repair() -> str:
+    """One round, and what it has logged."""
+    handler = logging.handlers.BufferingHandler(sys.maxsize)
+    with patch.object(logging.getLogger("tenure"), "handlers", [handler]):
+        repair()
+    return "".join(f"{record.levelname} {record.getMessage()}\n" for record in handler.buffer)
+
+
+def add_agent(host: str, physical_network: str) -> None:
+    agent = {"agent_type": "Open vSwitch agent", "binary": "agent", "topic": "N/A", "host": host}
+    settings = {"bridge_mappings": {physical_network: "br0"}}
+    directory.get_plugin().create_or_update_agent(get_admin_context(), {**agent, "configurations": settings})
+
+
+def hosts_for_dhcp(network: str, hosts: list[str]) -> list[str]:
+    return sorted(directory.get_plugin().filter_hosts_with_network_access(get_admin_context(), network, hosts))
+
+
+def report_ports(host: str, up: list[str], down: list[str]) -> Any:
+    """The call of an Open vSwitch agent."""
+    plugin = directory.get_plugin()
+    callbacks = sys.modules["neutron.plugins.ml2.rpc"].RpcCallbacks(plugin.notifier, plugin.type_manager)
+    return callbacks.update_device_list(get_admin_context(), host=host, devices_up=up, devices_down=down)
+
+
 def measure_repair() -> tuple[float, float, float]:
     """Its elapsed seconds, its processor seconds, and the megabytes by which the peak of resident memory rises."""
     before = time.monotonic(), time.process_time(), peak_megabytes()
@@ -76,4 +102,4 @@ def peak_megabytes() -> float:
 
 
 db.get_context_manager().dispose_pool()
-fork_workers(initialize, request, repair, measure_repair)
+fork_workers(initialize, request, repair, logged_repair, add_agent, hosts_for_dhcp, report_ports, measure_repair)
