@@ -79,7 +79,7 @@ def settings(installed: Path, server: Server, monkeypatch: pytest.MonkeyPatch, t
     found = re.search(r"```ini\n(\[df\].*?)```", PAGE.read_text(), re.DOTALL)
     assert found
     file = tmp_path / "dragonflow.ini"
-    file.write_text(re.sub("(?m)^remote_db_hosts = .*", f"remote_db_hosts = {server.url}", found[1]))
+    file.write_text(re.sub(r"locks\d:7420", server.url.removeprefix("http://"), found[1]))
     settings = importlib.import_module("oslo_config.cfg").CONF
     settings(args=["--config-file", str(file)], project="dragonflow")
     return settings.df

@@ -96,7 +96,19 @@ def test_django_rejects_a_lower_token(project: Project) -> None:
 
 
 def test_atomic_requests_commit_after_the_lock(project: Project, locks: tenure.Tenure) -> None:
-    project.write("views.py", recipes()["views.py"].replace("@transaction.non_atomic_requests\n", ""))
+    views = """
+        import tenure
+        from django.db import transaction
+        from django.http import HttpResponse
+        from shop.models import Invoice
+
+        @tenure.Tenure().lock("invoice/{invoice_id}")
+        @transaction.atomic
+        def pay(request, invoice_id):
+            Invoice.objects.get(id=invoice_id).charge()
+            return HttpResponse("paid")
+    """
+    project.write("views.py", views)
     serve_django(project).post("/pay/7")
     charge = project.steps.next()
     assert locks.lock("invoice/7").locked()

@@ -65,6 +65,8 @@ class Heat:
         environment.run(f"{SCRIPTS}/heat-manage --config-file {self.settings()} db_sync", directory)
         environment.run(block("rowlock migrate").replace(DATABASE, database), directory)
         self.engine = sqlalchemy.create_engine(f"mysql+pymysql://{database}")
+        # Leaves the ID of the page's example free.
+        self.execute("ALTER TABLE resource AUTO_INCREMENT = 100")
 
     def settings(self, *options: str, **values: str) -> str:
         """A file with the page's blocks for these options, and with further values in `[tenure]`."""
@@ -134,7 +136,9 @@ def resources(heat: Heat) -> Iterator[Rows]:
 
 def test_example_locks_a_resource_and_claims_an_abandoned_one(heat: Heat, engine: Worker) -> None:
     stack, orphan = heat.create_stack(engine), heat.create_stack(engine)
-    number = heat.resource(stack).id
+    number = 42
+    heat.execute("DELETE FROM resource_data WHERE resource_id = %s", heat.resource(stack).id)
+    heat.execute("UPDATE resource SET id = %s WHERE stack_id = %s", number, stack)
     with RowLocks(heat.engine.raw_connection) as ended:
         ended.table("resource").lock(heat.resource(orphan).id, {"status": "IN_PROGRESS"})
     before, seen = heat.resource(stack).atomic_key, []
@@ -145,7 +149,7 @@ def test_example_locks_a_resource_and_claims_an_abandoned_one(heat: Heat, engine
         )
 
     names: dict[str, Any] = {"nova": SimpleNamespace(create_server=create_server)}
-    exec(block("nova.create_server").replace("42", str(number)).replace(DATABASE, heat.database), names)
+    exec(block("nova.create_server").replace(DATABASE, heat.database), names)
     assert seen == [("IN_PROGRESS", before + 1, False)]
     assert [heat.resource(one).status for one in (stack, orphan)] == ["COMPLETE", "FAILED"]
     assert not engine.call("resource_update", number, {"status": "FAILED"}, before)
