@@ -23,8 +23,8 @@ def set_dns_ttl(seconds: int) -> None:
     run("sed", "-i", f"s/ttl .*/ttl {seconds}/", Path.home() / "Corefile")
 
 
-def install(flag: str = "") -> None:
-    follow(blocks("Install")[1].replace("--wait", f"--wait {flag}"))
+def install(time_flag: str = "") -> None:
+    follow(blocks("Install")[1].replace("--wait", f"--wait {time_flag}"))
     connect()
 
 

@@ -77,7 +77,7 @@ def test_second_rendering_changes_nothing() -> None:
     follow(command)
     wait_for_pods(3)
     connect()
-    follow(command.replace("apply", "diff"))
+    follow(f"helm template tenure '{CHART}' --set image.repository=registry.example.org/tenure | kubectl diff -f -")
     follow(command)
     assert objects("secrets") == secrets
 

@@ -38,14 +38,15 @@ def tls(tmp_path: Path) -> list[str]:
 
 
 def test_new_container_finds_the_locks_in_the_volume(image: str) -> None:
-    follow(f"{examples('Container')[0].strip()} --ttl=1h")
+    follow(examples("Container")[0])
+    run("docker", "exec", "tenure", "tenure", "acquire", "lasting", "--ttl=1h")
     assert get("http://127.0.0.1:7420/readyz")[0] == 200
     log = attempt("docker", "logs", "tenure")
     assert Path("/var/lib/docker/volumes/tenure/_data/api-key").read_text().strip() in log.stdout + log.stderr
     run("docker", "stop", "tenure")
     assert run("docker", "wait", "tenure") == "0"
     second = start("--volume=tenure:/data", "--env=TENURE_INSECURE=1", image)
-    run("docker", "exec", second, "tenure", "who", "-q", "demo")
+    run("docker", "exec", second, "tenure", "who", "-q", "lasting")
 
 
 def test_plain_http_is_not_the_default(image: str) -> None:

@@ -78,13 +78,15 @@ def test_update_to_a_missing_image_is_rolled_back() -> None:
 
 
 def test_five_nodes_form_and_recover_after_all_have_stopped() -> None:
-    install("--set=replicas=5")
+    install_five = f"helm install tenure '{CHART}' --set=replicas=5 --wait"
+    follow(install_five)
+    connect()
     assert cluster_status().count("follower") == 4
     with holder_and_waiter(OUTAGE_TTL):
         run("kubectl", "delete", "pods", "--all", "--now")
         wait_for_pods(5)
         run("helm", "uninstall", "tenure", "--cascade=foreground", "--wait")
-        follow(f"helm install tenure '{CHART}' --set=replicas=5 --wait")
+        follow(install_five)
         wait_for_service()
     for value, reason in [("replicas=3", "has 5 nodes"), ("database.existingSecret=a", "grant held locks again")]:
         assert reason in attempt("helm", "upgrade", "tenure", CHART, f"--set={value}").stderr
