@@ -42,7 +42,7 @@ pub(crate) fn report_wait_after(out: &Output) -> Duration {
 }
 
 /// Prints the warnings of the libraries about settings, also with `--quiet`: they are about locks that may not hold.
-fn print_notices() {
+pub(crate) fn print_notices() {
     tenure_server::print_notices(|notice| {
         output::print_message(&output::clean(&format!("warning: {notice}")));
     });

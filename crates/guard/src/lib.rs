@@ -94,6 +94,15 @@ pub enum NotInstalled {
     Unavailable(#[source] Cause),
 }
 
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "redis"))]
+impl NotInstalled {
+    fn with_tls_advice(self, url: &tenure_store::StoreUrl) -> Self {
+        let NotInstalled::Unavailable(cause) = self else { return self };
+        let explained = url.explain_tls_error(&cause.to_string());
+        NotInstalled::Unavailable(explained.map_or(cause, Into::into))
+    }
+}
+
 /// The error of the resource, its client library or the operating system.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 

@@ -40,7 +40,7 @@ static PREVIOUS_SCRIPT: LazyLock<Script> =
 /// has forgotten the script; most client libraries then load it again by themselves.
 pub fn load(url: &str) -> BoxFuture<'_, Result<String, NotInstalled>> {
     Box::pin(async move {
-        let clients = clients(url).map_err(NotInstalled::Url)?;
+        let (clients, url) = clients(url).map_err(NotInstalled::Url)?;
         let loaded = async {
             for client in clients {
                 let mut connection = client.get_multiplexed_async_connection().await?;
@@ -53,21 +53,25 @@ pub fn load(url: &str) -> BoxFuture<'_, Result<String, NotInstalled>> {
             ErrorKind::InvalidClientConfig => NotInstalled::Url(error.into()),
             ErrorKind::AuthenticationFailed => NotInstalled::Refused(error.into()),
             _ if error.code().is_some() => NotInstalled::Refused(error.into()),
-            _ => NotInstalled::Unavailable(error.into()),
+            _ => match &url {
+                Some(url) => NotInstalled::Unavailable(error.into()).with_tls_advice(url),
+                None => NotInstalled::Unavailable(error.into()),
+            },
         })
     })
 }
 
-fn clients(url: &str) -> Result<Vec<Client>, Cause> {
+/// Also returns the parsed URL, unless it is that of a Unix socket.
+fn clients(url: &str) -> Result<(Vec<Client>, Option<StoreUrl>), Cause> {
     // Only the client library has URLs for Unix sockets.
     if url.split_once(':').is_some_and(|(scheme, _)| scheme.ends_with("unix")) {
-        return Ok(vec![Client::open(url)?]);
+        return Ok((vec![Client::open(url)?], None));
     }
     let url = StoreUrl::for_guard(url)?;
     if url.driver != "redis" || url.hosts.is_empty() {
         return Err("it must begin with redis:// or rediss://".into());
     }
-    Ok(tenure_store::redis_clients(&url)?)
+    Ok((tenure_store::redis_clients(&url)?, Some(url)))
 }
 
 /// Writes to Redis if the token of the lock is not stale.

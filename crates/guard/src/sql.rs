@@ -22,6 +22,8 @@
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use sqlx::{Connection, Database, Executor, Pool, query, raw_sql};
+#[cfg(feature = "postgres")]
+use tenure_store::{PgCatalogue, SchemaChange};
 
 use crate::{Fenced, LockName, NotAccepted, NotInstalled, Token};
 
@@ -29,14 +31,6 @@ use crate::{Fenced, LockName, NotAccepted, NotInstalled, Token};
 const STALE: &str = "tenure_guard: stale token";
 /// Separates statements for the `mysql` client, which would otherwise end them inside a procedure.
 const DELIMITER: &str = "//\n";
-/// Logical replication copies no `CREATE`. A subscriber that lacks a table stops, for all of its tables.
-#[cfg(feature = "postgres")]
-const CHECK_PUBLICATIONS: &str = "
-DO $$ BEGIN
-  IF to_regclass('tenure_marks') IS NULL AND EXISTS (SELECT FROM pg_publication WHERE puballtables) THEN
-    RAISE 'a new table would stop the subscribers of a publication: run the SQL of --show on each of them, and then here';
-  END IF;
-END $$";
 
 /// A database that the guard supports.
 #[async_trait]
@@ -87,38 +81,52 @@ pub fn script(url: &str) -> Option<&'static str> {
 
 /// Creates the table and the procedure if they are missing.
 pub fn install(url: &str) -> BoxFuture<'_, Result<(), NotInstalled>> {
-    Box::pin(async move {
-        connect_and_install(url).await.map_err(|error| match error {
-            sqlx::Error::Configuration(why) => NotInstalled::Url(why),
-            sqlx::Error::Database(database_error) => NotInstalled::Refused(database_error.into()),
-            other => NotInstalled::Unavailable(other.into()),
-        })
-    })
+    Box::pin(connect_and_install(url))
 }
 
-async fn connect_and_install(url: &str) -> Result<(), sqlx::Error> {
+async fn connect_and_install(url: &str) -> Result<(), NotInstalled> {
     #[cfg(any(feature = "mysql", feature = "postgres"))]
-    let parse = || {
-        tenure_store::StoreUrl::for_guard(url).map_err(|bad| sqlx::Error::Configuration(bad.into()))
-    };
+    let parse =
+        || tenure_store::StoreUrl::for_guard(url).map_err(|bad| NotInstalled::Url(bad.into()));
     match driver(url) {
         #[cfg(feature = "postgres")]
         "postgres" => {
-            let mut connection = tenure_store::connect_to_postgres(&parse()?).await?;
-            connection.execute(raw_sql(CHECK_PUBLICATIONS)).await?;
+            let url = parse()?;
+            let opened = tenure_store::connect_to_postgres(&url).await;
+            let mut connection = opened.map_err(|error| failed(error).with_tls_advice(&url))?;
+            let marks = SchemaChange::NewTable("tenure_marks".into());
+            if let Some(why) = connection.check_publications(&marks).await.map_err(failed)? {
+                let remedy = "run the SQL of --show on each subscriber, and then here";
+                return Err(NotInstalled::Refused(format!("{why}: {remedy}").into()));
+            }
             install_in::<sqlx::Postgres>(connection).await
         }
         #[cfg(feature = "mysql")]
         "mysql" => {
-            install_in::<sqlx::MySql>(tenure_store::connect_to_mysql(&parse()?).await?).await
+            let url = parse()?;
+            let opened = tenure_store::connect_to_mysql(&url).await;
+            let connection = opened.map_err(|error| failed(error).with_tls_advice(&url))?;
+            install_in::<sqlx::MySql>(connection).await
         }
         #[cfg(feature = "sqlite")]
         "sqlite" => {
             let opened = sqlx::SqliteConnection::connect(url).await;
-            install_in::<sqlx::Sqlite>(opened.map_err(|error| of_file(url, error))?).await
+            install_in::<sqlx::Sqlite>(opened.map_err(|error| failed(of_file(url, error)))?).await
         }
         // The error does not show it: text without a scheme may contain a password.
-        _ => Err(sqlx::Error::Configuration("there is no guard for its scheme".into())),
+        _ => Err(NotInstalled::Url("there is no guard for its scheme".into())),
+    }
+}
+
+fn failed(error: sqlx::Error) -> NotInstalled {
+    match error {
+        sqlx::Error::Configuration(why) => NotInstalled::Url(why),
+        // Its `Display` would add a line number of PostgreSQL's source code.
+        sqlx::Error::Database(error) => {
+            let code = error.code().map(|code| format!(" (code {code})")).unwrap_or_default();
+            NotInstalled::Refused(format!("{}{code}", error.message()).into())
+        }
+        other => NotInstalled::Unavailable(other.into()),
     }
 }
 
@@ -139,14 +147,16 @@ fn driver(url: &str) -> &str {
     tenure_store::driver_of_scheme(url.split(':').next().unwrap_or_default())
 }
 
-async fn install_in<D: Dialect>(mut connection: D::Connection) -> Result<(), sqlx::Error>
+async fn install_in<D: Dialect>(mut connection: D::Connection) -> Result<(), NotInstalled>
 where
     for<'c> &'c mut D::Connection: Executor<'c, Database = D>,
 {
     for statement in statements(D::SCRIPT) {
-        connection.execute(raw_sql(statement)).await?;
+        connection.execute(raw_sql(statement)).await.map_err(failed)?;
     }
-    connection.close().await
+    // All is committed. A server may close its socket before TLS has ended, which is an error here.
+    let _ = connection.close().await;
+    Ok(())
 }
 
 /// `DELIMITER` is a command of the `mysql` client, not of the server. The scripts for the other databases

@@ -1,7 +1,7 @@
 //! The statements that add the lock columns to a table and remove them. They neither rewrite the table nor
 //! block other programs, where the database allows that.
 
-use tenure_store::{Dialect, SqlStatement};
+use tenure_store::{Dialect, PgCatalogue, SchemaChange};
 
 use crate::catalogue::{Column, Shape};
 use crate::database::Database;
@@ -25,14 +25,15 @@ const BLOCKS_WRITERS: &str = "it has a FULLTEXT index, so the server copies the 
 const NEEDS_SUPER: &str = "its changes are recorded by triggers, which this user may not create while the server writes a binary log. Nothing was \
      changed: set log_bin_trust_function_creators=1 on the server, or run the statements that `tenure rowlock migrate` \
      prints without --apply as a user with the privilege SUPER";
-const STOPS_SUBSCRIBERS: &str = "a publication replicates it, and a subscriber that lacks a column or table would stop. Nothing was changed: \
-     run the statements that `tenure rowlock migrate` prints without --apply, first on each subscriber and then here";
+const CHANGE_SUBSCRIBERS: &str = "run the statements that `tenure rowlock migrate` prints without --apply, first on each subscriber and then here";
 
 /// Statements that are run one after the other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Migration {
     pub(crate) table: String,
     pub(crate) statements: Vec<String>,
+    /// What the statements add that a subscriber of PostgreSQL would need.
+    pub(crate) additions: Vec<SchemaChange>,
 }
 
 impl Migration {
@@ -52,7 +53,14 @@ impl Database {
         let has_engines = catalogue::shape(&self.sql, ENGINES).await?.is_some();
         let planned = plan(self.sql.dialect(), table, id, &shape, has_engines);
         let statements = planned.map_err(|why| unfit(table, why))?;
-        Ok(Migration { table: table.to_owned(), statements })
+        let mut additions = Vec::new();
+        if !missing(&shape).is_empty() {
+            additions.push(SchemaChange::NewColumn(quoted_path(self.sql.dialect(), table)));
+        }
+        if !has_engines {
+            additions.push(SchemaChange::NewTable(ENGINES.into()));
+        }
+        Ok(Migration { table: table.to_owned(), statements, additions })
     }
 
     /// The statements that remove the lock columns and the feed of changes, and the registry of engines if no
@@ -91,30 +99,18 @@ impl Database {
         migration: &Migration,
         mut done: impl FnMut(&str) + Send,
     ) -> Result<(), Error> {
-        if self.stops_subscribers(migration).await? {
-            return Err(unfit(&migration.table, STOPS_SUBSCRIBERS.to_owned()));
+        if self.sql.dialect() == Dialect::Postgres {
+            let mut catalogue = &*self.sql;
+            for addition in &migration.additions {
+                if let Some(why) = catalogue.check_publications(addition).await? {
+                    return Err(unfit(&migration.table, format!("{why}: {CHANGE_SUBSCRIBERS}")));
+                }
+            }
         }
         if let Some(why) = self.obstacle(migration).await {
             return Err(unfit(&migration.table, why.to_owned()));
         }
         Ok(self.sql.alter(&migration.statements, &mut done).await?)
-    }
-
-    /// PostgreSQL's logical replication copies no `CREATE` or `ALTER`.
-    async fn stops_subscribers(&self, migration: &Migration) -> Result<bool, Error> {
-        if self.sql.dialect() != Dialect::Postgres {
-            return Ok(false);
-        }
-        let has = |words| migration.statements.iter().any(|statement| statement.contains(words));
-        let text = format!(
-            "SELECT pubname::text FROM pg_publication WHERE {} AND puballtables UNION ALL \
-             SELECT pubname::text FROM pg_publication_tables, pg_class c JOIN pg_namespace n ON n.oid = relnamespace \
-             WHERE {} AND c.oid = to_regclass($1) AND (schemaname, tablename) = (nspname, relname)",
-            has("CREATE TABLE"),
-            has("ADD COLUMN"),
-        );
-        let values = vec![quoted_path(Dialect::Postgres, &migration.table).as_str().into()];
-        Ok(!self.sql.read(&SqlStatement { text, values }).await?.is_empty())
     }
 
     /// Why a migration should not be started. MariaDB and MySQL commit each statement by itself, so a failure

@@ -54,7 +54,7 @@ pub use memory::Memory;
 #[cfg(feature = "mysql")]
 pub use mysql::connect_to_mysql;
 #[cfg(feature = "postgres")]
-pub use postgres::connect_to_postgres;
+pub use postgres::{PgCatalogue, SchemaChange, connect_to_postgres};
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use sql::statement::{Dialect, SqlRow, SqlStatement, SqlValue};
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
@@ -66,6 +66,7 @@ use crate::error::OpenError;
 use crate::intercept::intercept;
 use crate::paths::with_full_paths;
 use crate::store::Store;
+use crate::tls_demands;
 use crate::url::{BadUrl, StoreUrl};
 
 /// Makes the lists of drivers and the function that opens a store from one table.
@@ -116,6 +117,7 @@ pub fn open(url: &StoreUrl) -> BoxFuture<'_, Result<Arc<dyn Store>, OpenError>> 
         if let Some(info) = find_driver(&url.driver) {
             url.allow_options(info.options)?;
         }
+        tls_demands::log_warnings(url);
         let store = open_with_driver(&with_full_paths(url)?).await;
         let store = store.map_err(OpenError::with_certificate_advice)?;
         Ok(intercept(store, Arc::new(ErrorLogger::new(url))))

@@ -1,5 +1,7 @@
 //! The values of the URL option `tls`.
 
+use crate::url::StoreUrl;
+
 /// Whether connections are encrypted, from the weakest to the strictest. Only SQL databases have those between the two.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Encryption {
@@ -15,6 +17,12 @@ pub(crate) enum Encryption {
 }
 
 impl Encryption {
+    /// That of a translated URL. The default is that of the SQL drivers.
+    pub(crate) fn of(url: &StoreUrl) -> Self {
+        let default = if has_files(url) { Self::Verified } else { Self::Preferred };
+        url.option("tls").and_then(Self::parse).unwrap_or(default)
+    }
+
     /// Also reads the words of libpq, MySQL and Go's client for MySQL.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         Some(match text.to_ascii_lowercase().replace('_', "-").as_str() {
@@ -36,4 +44,9 @@ impl Encryption {
             Self::Verified => "on",
         }
     }
+}
+
+/// Whether the URL names a certificate or a key.
+pub(crate) fn has_files(url: &StoreUrl) -> bool {
+    ["ca", "cert", "key"].iter().any(|name| url.option(name).is_some())
 }

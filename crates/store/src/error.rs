@@ -71,7 +71,7 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Adds the option to change, if a client library reports an error of TLS and names none.
+    /// Adds what would help, if a client library reports an error of TLS and names no option.
     pub(crate) fn with_certificate_advice(mut self) -> Self {
         if let OpenError::Unavailable { why, .. } | OpenError::Unfit { why, .. } = &mut self
             && !why.contains("option")
@@ -84,20 +84,30 @@ impl OpenError {
 }
 
 /// Each client library wraps the errors of rustls in its own way, but all keep the text.
-fn certificate_advice(why: &str) -> Option<&'static str> {
+pub(crate) fn certificate_advice(why: &str) -> Option<&'static str> {
     let why = why.to_ascii_lowercase().replace(' ', "");
     let has = |words: &[&str]| words.iter().any(|word| why.contains(word));
     if has(&["fatalalert:", "alertreceived"]) {
         let is_of_client = has(&["certificate", "unknownca", "decrypterror", "handshakefailure"]);
         return is_of_client.then_some("check the options `cert` and `key` of the URL");
     }
+    if has(&["doesnotsupporttls"]) {
+        return Some("the URL or a variable demands TLS: turn it on in the database");
+    }
     has(&["invalidpeercertificate", "invalidcertificate"]).then(|| {
         if has(&["notvalidforname"]) {
-            "use a host in the URL that the certificate of the database names"
+            "the host of the URL must be a subjectAltName of the certificate; its common name does not count"
         } else if has(&["expired", "notvalidyet"]) {
             "renew the certificate of the database, or set this machine's clock"
+        } else if has(&["unknownissuer", "badsignature"]) {
+            "the option `ca` of the URL must name the file of the authority that signed the certificate"
+        } else if has(&["signaturealgorithm"]) {
+            "sign the certificate again with SHA-256, and with ECDSA or RSA of 2048 bits or more"
+        } else if has(&["purpose", "keyusage"]) {
+            "issue the certificate of the database again, with the extendedKeyUsage serverAuth"
         } else {
-            "name the file of its authority in the URL, with the option `ca`"
+            "issue the certificate again as X.509 version 3, with basicConstraints=CA:FALSE and the \
+             host as a subjectAltName; a client certificate needs version 3, too"
         }
     })
 }

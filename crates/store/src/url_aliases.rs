@@ -57,7 +57,7 @@ pub(crate) fn meaning(driver: &str, name: &str, value: &str) -> Option<Meaning> 
 }
 
 /// Clients write `ssl-mode`, `ssl_mode` or `sslMode`.
-fn folded(name: &str) -> String {
+pub(crate) fn folded(name: &str) -> String {
     name.to_ascii_lowercase().replace(['-', '_'], "")
 }
 

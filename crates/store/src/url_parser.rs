@@ -1,5 +1,6 @@
 //! Parses database URLs, and explains what is wrong with them.
 
+mod guard;
 #[cfg(test)]
 #[cfg(all(feature = "mysql", feature = "nats", feature = "postgres", feature = "redis"))]
 mod tests;
@@ -11,9 +12,10 @@ use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
 
-use self::translation::{Environment, add_libpq_variables, translate_options};
+use self::translation::{add_libpq_variables, translate_options};
 use crate::encryption::Encryption;
-use crate::url_aliases::{TLS_SCHEMES, driver_of_scheme, is_about_security};
+use crate::tls_demands::{Environment, variable};
+use crate::url_aliases::{TLS_SCHEMES, driver_of_scheme};
 use crate::{BadUrl, DATABASE_DRIVERS, DRIVERS, StoreUrl, find_driver};
 
 impl fmt::Display for BadUrl {
@@ -50,18 +52,6 @@ impl FromStr for StoreUrl {
     }
 }
 
-impl StoreUrl {
-    /// Parses the URL of a database that a guard protects. The defaults are those of the client libraries, and unknown options
-    /// are ignored unless they are about security.
-    pub fn for_guard(text: &str) -> Result<Self, BadUrl> {
-        parse_for_guard(text, &variable)
-    }
-}
-
-fn variable(name: &str) -> Option<String> {
-    std::env::var(name).ok().filter(|value| !value.is_empty())
-}
-
 fn parse_for_store(text: &str, environment: Environment<'_>) -> Result<StoreUrl, BadUrl> {
     let (base, query) = text.split_once('?').unwrap_or((text, ""));
     let options = read_options(query)?;
@@ -74,38 +64,10 @@ fn parse_for_store(text: &str, environment: Environment<'_>) -> Result<StoreUrl,
     // `postgres://HOST` has defaults of its own. Variables for other programs must not move its locks to another database.
     let has_own_defaults = !base.contains("//") || (scheme == url.driver && !url.hosts.is_empty());
     if url.driver == "postgres" && !has_own_defaults {
+        add_libpq_variables(&mut url, environment);
         return translate_as_libpq(url, environment);
     }
     translate(&scheme, url, environment)
-}
-
-fn parse_for_guard(text: &str, environment: Environment<'_>) -> Result<StoreUrl, BadUrl> {
-    let fragment = text.rsplit_once('#').filter(|(_, fragment)| !fragment.contains(['@', '=']));
-    let text = fragment.map_or(text, |(text, _)| text).trim();
-    let (base, query) = text.split_once('?').unwrap_or((text, ""));
-    let options = read_options(&query.replace('+', " "))?;
-    let (scheme, mut url) = read_base(base)?;
-    url.path = url.path.trim_matches('/').into();
-    let mut settings = Vec::new();
-    for (name, value) in options {
-        match name.strip_prefix("options[").and_then(|name| name.strip_suffix(']')) {
-            Some(name) => settings.push(format!("-c {name}={}", value.replace(' ', r"\ "))),
-            None if name == "options" => settings.push(value),
-            None => drop(url.options.insert(name, value)),
-        }
-    }
-    url.options.extend((!settings.is_empty()).then(|| ("options".into(), settings.join(" "))));
-    if url.driver == "mysql" {
-        add_defaults(&mut url, "localhost", "root");
-    }
-    let mut url = match url.driver.as_str() {
-        "postgres" => translate_as_libpq(url, environment)?,
-        _ => translate(&scheme, url, environment)?,
-    };
-    let known = find_driver(&url.driver).map_or(&[][..], |info| info.options);
-    url.options.retain(|name, _| known.contains(&&**name) || is_about_security(name));
-    url.allow_options(known)?;
-    Ok(url)
 }
 
 fn translate(
@@ -125,13 +87,12 @@ fn translate(
 }
 
 fn translate_as_libpq(mut url: StoreUrl, environment: Environment<'_>) -> Result<StoreUrl, BadUrl> {
-    add_libpq_variables(&mut url, environment);
     #[cfg(feature = "postgres")]
     {
         let defaults = sqlx::postgres::PgConnectOptions::new_without_pgpass();
         add_defaults(&mut url, defaults.get_host(), defaults.get_username());
     }
-    let mut url = translate("postgresql", url, environment)?;
+    url = translate("postgresql", url, environment)?;
     if url.path.is_empty() {
         url.path = url.user.clone().unwrap_or_default();
     }

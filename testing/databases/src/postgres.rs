@@ -33,7 +33,7 @@ const LOGIN: &str = "tenure";
 const WAITING: &str = "pg_stat_activity WHERE wait_event = 'SyncRep'";
 /// Time limit for the processes of a killed server to end.
 const GONE_MAX: Duration = Duration::from_secs(30);
-/// Time limit for a replica to follow or to be promoted.
+/// Time limit for a replica to follow or to be promoted, and for new settings to apply.
 const FOLLOW_MAX: Duration = Duration::from_secs(60);
 
 /// A server.
@@ -142,6 +142,22 @@ impl Postgres {
             self.server.start(|| self.serves()).is_ok()
         });
         started.map_err(|error| ServerError::new(&error.to_string(), self.server.log_tail()))
+    }
+
+    /// Turns TLS on, or replaces the certificate, and waits until new connections get it.
+    pub fn use_certificate(&self, certificate: &Path, key: &Path) -> Result<(), ServerError> {
+        for (file, name) in [(certificate, "data/server.crt"), (key, "data/server.key")] {
+            let copy = self.server.directory().join(name);
+            run(Command::new("install").arg("--mode=600").arg(file).arg(&copy))?;
+            change_owner(USER, &copy)?;
+        }
+        self.sql("postgres", "ALTER SYSTEM SET ssl = on")?;
+        let loaded_at = || self.sql("postgres", "SELECT pg_conf_load_time()");
+        let before = loaded_at()?;
+        self.sql("postgres", "SELECT pg_reload_conf()")?;
+        wait_until("waiting for new settings", FOLLOW_MAX, || {
+            loaded_at().is_ok_and(|now| now != before)
+        })
     }
 
     /// Starts a process that archives the write-ahead log, as backup tools do.

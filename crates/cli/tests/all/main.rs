@@ -13,6 +13,8 @@ mod cluster;
 #[cfg(feature = "all-tests")]
 mod container;
 #[cfg(feature = "all-tests")]
+mod database_tls;
+#[cfg(feature = "all-tests")]
 mod databases;
 #[cfg(feature = "all-tests")]
 mod examples;
@@ -39,6 +41,8 @@ mod outages;
 mod pages;
 #[cfg(feature = "all-tests")]
 mod portable;
+#[cfg(feature = "all-tests")]
+mod publications;
 #[cfg(feature = "all-tests")]
 mod redis_port;
 #[cfg(feature = "all-tests")]

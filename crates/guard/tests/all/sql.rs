@@ -248,11 +248,3 @@ async fn urls_mean_what_they_mean_for_a_store() {
         sql::install(&format!("{url}?unknown=1")).await.unwrap();
     }
 }
-
-#[tokio::test]
-async fn table_is_not_added_to_a_publication() {
-    let url = postgres();
-    POSTGRES.sql(url.rsplit('/').next().unwrap(), "CREATE PUBLICATION app FOR ALL TABLES").unwrap();
-    let refused = sql::install(&url).await.unwrap_err().to_string();
-    assert!(refused.contains("subscribers"), "{refused}");
-}

@@ -1,6 +1,6 @@
 //! Sets up the feed of a table's changes, and removes it.
 
-use tenure_store::Dialect;
+use tenure_store::{Dialect, SchemaChange};
 
 use super::feed::Feed;
 use super::triggers::{Trigger, TriggerTarget};
@@ -42,6 +42,7 @@ impl Database {
         let planned =
             plan(&target, &feed, &existing).map_err(|why| migration::unfit(table, why))?;
         migration.statements.extend(planned);
+        migration.additions.extend([feed.feed, feed.changes].map(SchemaChange::NewTable));
         Ok(migration)
     }
 
@@ -54,7 +55,7 @@ impl Database {
         let existing = self.existing(&feed).await?;
         let is_ours = existing.feed.as_ref().is_some_and(is_feed);
         let statements = if is_ours { undo(self.sql.dialect(), &feed, &existing) } else { vec![] };
-        Ok(Migration { table: table.to_owned(), statements })
+        Ok(Migration { table: table.to_owned(), statements, additions: Vec::new() })
     }
 
     async fn existing(&self, feed: &Feed) -> Result<ExistingObjects, Error> {

@@ -187,15 +187,3 @@ async fn held_rows_are_listed_across_pages() {
     let held = fixture.database.held_rows("volume").await.unwrap();
     assert!(held.iter().map(|row| row.id.parse::<i32>().unwrap()).eq(1..=2500));
 }
-
-#[tokio::test]
-async fn published_table_gets_no_columns() {
-    let fixture = Fixture::new(&POSTGRES).await;
-    fixture.run(VOLUME).await;
-    fixture.run("CREATE PUBLICATION app FOR TABLE volume").await;
-    let planned = fixture.database.migration("volume", "id").await.unwrap();
-    let refused = fixture.database.apply(&planned, |done| panic!("{done}")).await;
-    assert!(matches!(refused, Err(Error::Unfit { .. })), "{refused:?}");
-    fixture.run("ALTER PUBLICATION app SET TABLE resource").await;
-    fixture.database.apply(&planned, |_| {}).await.unwrap();
-}

@@ -7,6 +7,7 @@ mod layout;
 mod login;
 mod notifications;
 mod pooler;
+mod publications;
 mod settings;
 mod setup;
 mod standby;
@@ -38,6 +39,7 @@ use connector::{PgConnector, PgHosts};
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) use dialect::executor;
 use notifications::{NotificationListener, Notifier};
+pub use publications::{PgCatalogue, SchemaChange};
 
 /// How often watches check the counters, since notifications can be lost.
 const COUNTER_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -130,7 +132,12 @@ impl Tables for Postgres {
     }
 
     async fn upgrade_layout(&self) -> Result<(), StoreError> {
-        query!(self.pool, |connection| layout::upgrade(connection, self.tables))
+        let obstacle =
+            query!(self.pool, |connection| layout::check_upgrade(connection, self.tables));
+        if let Some(why) = obstacle.map_err(QueryError::into_read_error)? {
+            return Err(StoreError::Unavailable(why));
+        }
+        query!(self.pool, |connection| layout::upgrade(connection))
             .map_err(QueryError::into_read_error)
     }
 

@@ -2,6 +2,7 @@
 //!
 //! URLs, connections, timeouts and error handling are those of the drivers.
 
+use async_trait::async_trait;
 use futures::future::BoxFuture;
 
 use super::sql::SqlOptions;
@@ -11,6 +12,7 @@ use super::{mysql, postgres, sqlite};
 use crate::drivers::find_driver;
 use crate::error::{OpenError, StoreError};
 use crate::paths::with_full_paths;
+use crate::tls_demands;
 use crate::url::{BadUrl, StoreUrl};
 
 /// An SQL database with a small pool of connections. Each statement is a transaction.
@@ -29,6 +31,7 @@ impl SqlDatabase {
             if let Some(info) = find_driver(&url.driver) {
                 url.allow_options(info.options)?;
             }
+            tls_demands::log_warnings(url);
             let url = &with_full_paths(url)?;
             let options = SqlOptions::of(url, 1)?;
             let (dialect, executor) = match url.driver.as_str() {
@@ -91,5 +94,20 @@ impl SqlDatabase {
         done: &mut (dyn for<'a> FnMut(&'a str) + Send),
     ) -> Result<(), StoreError> {
         self.executor.alter(statements, done).await
+    }
+}
+
+#[async_trait]
+impl postgres::PgCatalogue for &SqlDatabase {
+    type Error = StoreError;
+
+    async fn read_text(
+        &mut self,
+        query: &'static str,
+        values: &[&str],
+    ) -> Result<Option<String>, StoreError> {
+        let values = values.iter().map(|value| (*value).into()).collect();
+        let rows = self.read(&SqlStatement { text: query.into(), values }).await?;
+        Ok(rows.into_iter().flatten().next().flatten())
     }
 }

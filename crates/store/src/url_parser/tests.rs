@@ -1,3 +1,4 @@
+use super::guard::parse_for_guard;
 use super::*;
 
 /// The URL with its options, as the driver gets it.
@@ -50,6 +51,8 @@ fn variables_do_not_change_a_url_with_the_drivers_name_and_a_host() {
     let of_guards = "postgres://h => postgres://v@h:9/b tls=require
         postgres://h?tls=on&x=1&options=-c+a%3D1&options[b]=2#c => postgres://v@h:9/b options=-c a=1 -c b=2 tls=on
         mysql:///d?ssl-mode=disabled&ssl-mode=required => mysql://root@localhost/d tls=require
+        postgres://h?ssl=true&sslmode=verify-full => postgres://v@h:9/b tls=on
+        mysql://h/d?cert=missing => mysql://root@h/d tls=on
         redis://h/1/ => redis://h/1";
     assert_meanings(of_guards, |text| parse_for_guard(text, &environment));
 }
@@ -61,7 +64,7 @@ fn a_demand_that_cannot_be_met_is_rejected() {
         "postgres://h?sslmode=require&tls=off",
         "postgres://h?sslmode=disable&ca=a",
         "postgres://h?sslmode=requier",
-        "postgres://h?sslcrl=a",
+        "postgres://h?sslmode=verify-full&sslcrl=/",
         "postgres://h?gssencmode=require",
         "postgres://h?channel_binding=required",
         "postgres://h?ssl_min_protocol_version=TLSv1.3",

@@ -2,15 +2,13 @@
 
 use std::path::Path;
 
-use crate::encryption::Encryption;
+use crate::encryption::{Encryption, has_files};
+use crate::tls_demands::Environment;
 use crate::url::{BadUrl, StoreUrl};
 use crate::url_aliases::{Meaning, meaning};
 
-/// Returns the value of an environment variable.
-pub(super) type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
-
 /// Variables of libpq, and their options. The client library reads those for passwords, certificates and `options`.
-const LIBPQ_VARIABLES: [(&str, &str); 9] = [
+pub(super) const LIBPQ_VARIABLES: [(&str, &str); 9] = [
     ("PGAPPNAME", "application_name"),
     ("PGCHANNELBINDING", "channel_binding"),
     ("PGGSSENCMODE", "gssencmode"),
@@ -103,10 +101,6 @@ fn rename_options(url: &mut StoreUrl) -> Result<Vec<Encryption>, BadUrl> {
         }
     }
     Ok(demands)
-}
-
-fn has_files(url: &StoreUrl) -> bool {
-    ["ca", "cert", "key"].iter().any(|name| url.option(name).is_some())
 }
 
 /// What certificates without a mode mean to the database's own client.

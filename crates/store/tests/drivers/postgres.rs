@@ -264,21 +264,8 @@ async fn an_existing_schema_is_sufficient() {
 #[tokio::test]
 async fn tls_certificates_are_verified() {
     let (server, certificate) = (start(), sql::certificate());
-    let data = server.server.directory().join("data");
-    for (file, name) in [("cert.pem", "server.crt"), ("key.pem", "server.key")] {
-        // The server writes the files itself, so that it owns them.
-        let text = std::fs::read_to_string(certificate.path().join(file)).unwrap();
-        let to = data.join(name);
-        let copy = format!(
-            "COPY (SELECT line FROM unnest(string_to_array($${text}$$, E'\\n')) line) TO PROGRAM \
-             'umask 077; cat > {}'",
-            to.display()
-        );
-        server.sql("postgres", &copy).unwrap();
-    }
-    server.sql("postgres", "ALTER SYSTEM SET ssl = on").unwrap();
-    server.kill().unwrap();
-    server.start_again().unwrap();
+    let file = |name| certificate.path().join(name);
+    server.use_certificate(&file("cert.pem"), &file("key.pem")).unwrap();
     sql::check_tls(&server, &SERVER, certificate.path()).await;
 }
 
@@ -386,10 +373,12 @@ async fn a_subscriber_is_not_stopped() {
     let version =
         |database| server.run(database, "SELECT value FROM tenure.meta WHERE name = 'version'");
     server.run(&source, "CREATE PUBLICATION app FOR ALL TABLES");
+    server.run(&source, "SELECT pg_create_logical_replication_slot('app', 'pgoutput')");
     let opened = tenure_store::open(&url(&server, server.port, &source, "")).await;
     let Err(OpenError::Unfit { why, .. }) = opened else { panic!("{:?}", opened.err()) };
     assert!(why.contains("publication app"), "{why}");
     assert_eq!(server.run(&source, "SELECT to_regnamespace('tenure')").trim(), "");
+    server.run(&source, "SELECT pg_drop_replication_slot('app')");
 
     for database in [&source, &copy] {
         drop(open(&server, server.port, database, "?tables=1").await);

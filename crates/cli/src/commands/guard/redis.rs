@@ -6,6 +6,7 @@ use tenure_guard::redis;
 
 use super::database::with_timeout;
 use crate::arguments::Global;
+use crate::connection::print_notices;
 use crate::failure::Failure;
 use crate::output::Output;
 
@@ -47,6 +48,7 @@ pub(super) fn run(arguments: &RedisGuardArgs, global: &Global) -> Result<(), Fai
             out.line(script.trim_end())
         };
     };
+    print_notices();
     let hash = with_timeout(global, async { Ok(redis::load(url).await?) })?;
     if out.json {
         return out.json(&json!({ "hash": hash }));

@@ -10,6 +10,7 @@
 use sqlx::postgres::PgConnection;
 use sqlx::{Executor, raw_sql};
 
+use super::publications::{PgCatalogue, SchemaChange};
 use crate::url::{BadUrl, StoreUrl};
 
 /// The version of tables with references.
@@ -63,17 +64,7 @@ DO $$ BEGIN
   END IF;
 END $$";
 
-/// Logical replication copies no `CREATE` or `ALTER`. A subscriber that lacks a table or column stops, for all of its tables.
-const CHECK_PUBLICATIONS: &str = "
-DO $$ DECLARE publication name; BEGIN
-  SELECT pubname INTO publication FROM pg_publication_tables WHERE schemaname = 'tenure' AND tablename = 'change';
-  IF FOUND AND EXISTS (SELECT FROM tenure.meta WHERE name = 'version' AND value = '1') THEN
-    RAISE 'creating or upgrading the tables would stop the subscribers of the publication %', publication
-      USING ERRCODE = '42000', HINT = 'use a database without it, or change the subscribers, too, and add tables=2 to the URL';
-  END IF;
-END $$";
-
-/// The URL option `tables`: the version of new tables. With it, the operator takes care of subscribers.
+/// The URL option `tables`: the version of new tables. With 2, the operator takes care of subscribers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TablesOption {
     Absent,
@@ -95,12 +86,39 @@ impl TablesOption {
 }
 
 /// Raises tables of version 1 to version 2, if the user owns them. No row is rewritten.
-pub(super) async fn upgrade(
+pub(super) async fn upgrade(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
+    connection.execute(raw_sql(UPGRADE)).await.map(drop)
+}
+
+/// Returns why the tables must not be upgraded.
+pub(super) async fn check_upgrade(
     connection: &mut PgConnection,
     option: TablesOption,
-) -> Result<(), sqlx::Error> {
-    if option != TablesOption::Version2 {
-        connection.execute(raw_sql(CHECK_PUBLICATIONS)).await?;
+) -> sqlx::Result<Option<String>> {
+    let old = "SELECT FROM tenure.meta WHERE name = 'version' AND value = '1'";
+    if connection.fetch_optional(raw_sql(old)).await?.is_none() {
+        return Ok(None);
     }
-    connection.execute(raw_sql(UPGRADE)).await.map(drop)
+    check(connection, option, &SchemaChange::RenamedColumn("tenure.change".into())).await
+}
+
+/// Returns why the tables must not be created. They share a schema, so one stands for all.
+pub(super) async fn check_creation(
+    connection: &mut PgConnection,
+    option: TablesOption,
+) -> sqlx::Result<Option<String>> {
+    check(connection, option, &SchemaChange::NewTable("tenure.change".into())).await
+}
+
+async fn check(
+    connection: &mut PgConnection,
+    option: TablesOption,
+    change: &SchemaChange,
+) -> sqlx::Result<Option<String>> {
+    if option == TablesOption::Version2 {
+        return Ok(None);
+    }
+    let remedy =
+        "use another database, or change the subscribers, too, and add tables=2 to the URL";
+    Ok(connection.check_publications(change).await?.map(|why| format!("{why}: {remedy}")))
 }

@@ -82,7 +82,7 @@ fn failed(url: &StoreUrl, error: sqlx::Error) -> OpenError {
         Some("42P05" | "26000") => {
             OpenError::Unfit { url, why: format!("{why}: {SHARED_SESSION}") }
         }
-        // Missing database, missing permission, a publication, or other objects with our names.
+        // Missing database, missing permission, or other objects with our names.
         Some(code) if code.starts_with("3D") || code.starts_with("42") => {
             OpenError::Unfit { url, why }
         }
@@ -98,6 +98,9 @@ async fn prepare(
 ) -> Result<String, OpenError> {
     let failed = |error| failed(url, error);
     if version(connection).await.map_err(failed)?.is_none() {
+        if let Some(why) = layout::check_creation(connection, tables).await.map_err(failed)? {
+            return Err(sql::unfit(url, why));
+        }
         let id = sql::new_id().map_err(|error| OpenError::Unavailable {
             url: url.to_string(),
             why: error.to_string(),
@@ -149,7 +152,7 @@ async fn create(
             .execute(&mut *transaction)
             .await?;
         if tables != TablesOption::Version1 {
-            layout::upgrade(&mut transaction, tables).await?;
+            layout::upgrade(&mut transaction).await?;
         }
         if let Some(timeline) = timeline {
             query("INSERT INTO tenure.meta VALUES ('timeline', $1)")

@@ -13,6 +13,7 @@ use super::pool::{Connect, ConnectError};
 use crate::drivers::options::{self, Tls};
 use crate::encryption::Encryption;
 use crate::paths::with_full_paths;
+use crate::tls_demands;
 use crate::url::{BadUrl, StoreUrl};
 
 /// The default database and user.
@@ -84,6 +85,18 @@ impl<H: Host> Hosts<H> {
 
 /// A connection without the driver's settings and time limit. Several hosts are tried at once.
 pub(crate) async fn connect_for_guard<H: Host>(url: &StoreUrl) -> sqlx::Result<H::Connection> {
+    tls_demands::log_warnings(url);
+    let connected = connect_to_any::<H>(url).await;
+    // With `sslmode=allow`, psql tries both ways.
+    if connected.is_ok() || url.option("tls") != Some("allow") {
+        return connected;
+    }
+    let mut plain = url.clone();
+    plain.options.insert("tls".into(), Encryption::Disabled.as_str().into());
+    connect_to_any::<H>(&plain).await.or(connected)
+}
+
+async fn connect_to_any<H: Host>(url: &StoreUrl) -> sqlx::Result<H::Connection> {
     let hosts = with_full_paths(url).and_then(|url| read_hosts::<H>(&url));
     let hosts = hosts.map_err(|bad| sqlx::Error::Configuration(bad.into()))?;
     if let [only] = &*hosts {
@@ -118,9 +131,6 @@ fn read_hosts<H: Host>(url: &StoreUrl) -> Result<Arc<[H]>, BadUrl> {
             None => (Encryption::Preferred, Tls::default()),
         },
     };
-    if let Some(notice) = tls_warning(url, encryption) {
-        tracing::warn!(event = "tls_warning", notice);
-    }
     let hosts = url.hosts.iter().map(|(name, port)| {
         let settings = HostSettings {
             host: name,
@@ -134,28 +144,6 @@ fn read_hosts<H: Host>(url: &StoreUrl) -> Result<Arc<[H]>, BadUrl> {
         H::new(url, &settings)
     });
     Ok(hosts.collect())
-}
-
-/// In what the database's own client would be stricter.
-fn tls_warning(url: &StoreUrl, encryption: Encryption) -> Option<String> {
-    // The client library always trusts Mozilla's authorities.
-    if encryption == Encryption::VerifiedAuthority {
-        return Some(format!(
-            "{url} accepts any certificate of a public authority, too: add `tls=on` to check the name of the host"
-        ));
-    }
-    if url.driver != "postgres"
-        || encryption != Encryption::Preferred
-        || url.option("tls").is_some()
-    {
-        return None;
-    }
-    let is_demand = |value: String| value == "1" || Encryption::parse(&value) > Some(encryption);
-    let mut variables = ["PGSSLMODE", "PGCHANNELBINDING", "PGREQUIRESSL"].into_iter();
-    let name = variables.find(|name| std::env::var(name).is_ok_and(is_demand))?;
-    Some(format!(
-        "{name} does not apply to {url}: add `sslmode`, or begin the URL with `postgresql:`"
-    ))
 }
 
 #[async_trait]
