@@ -106,8 +106,8 @@ def _with_home(written: str) -> Path:
 def _absolute(path: Path) -> Path:
     try:
         return path.absolute()
-    except FileNotFoundError:
-        # The working directory was deleted.
+    except (FileNotFoundError, PermissionError):
+        # The working directory was deleted, or belongs to another user.
         return path
 
 

@@ -32,6 +32,9 @@ _EXIT_SETTINGS, _EXIT_IN_USE = 64, 66
 # Variables by which a service manager and the process that it has started find each other.
 _OF_SERVICE_MANAGER = ("CREDENTIALS_DIRECTORY", "NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC")
 
+# This imports a module, which a worker may no longer read after it has dropped root.
+sysconfig.get_config_vars()
+
 
 class Program:
     """The program `tenure` over one database, on a private Unix socket. It is started when it is needed, and again if
@@ -42,12 +45,8 @@ class Program:
 
     def __init__(self, url: str) -> None:
         self._url, self._key = url, secrets.token_urlsafe(32)
-        self._directory: str | None = None
-        try:
-            # A relative path in the URL stays valid if this process changes its directory.
-            self._directory = os.getcwd()
-        except OSError as error:
-            raise_if_from_handler(error)
+        # A relative path in the URL stays valid if this process changes its directory.
+        self._directory = _working_directory()
         # The latest run, by its number. Of the threads that replace it at once, one adds the next number.
         self._runs: dict[int, _Run | None] = {0: None}
         self._is_closed = False
@@ -216,7 +215,8 @@ class _Run:
             with output, messages, _signals_blocked():
                 return subprocess.Popen(
                     command,
-                    cwd=self._directory,
+                    # A process that has dropped root can be in a directory that it may not enter again.
+                    cwd=None if self._directory == _working_directory() else self._directory,
                     env=environment,
                     # The program ends with its input: when this process and all that were forked from it are gone.
                     stdin=its.fileno(),
@@ -250,6 +250,14 @@ class _Run:
             return
         process.kill()
         self.socket.fail(UnavailableError(f"{redacted(self._url)} was not opened within {START_MAX:g} s"))
+
+
+def _working_directory() -> str | None:
+    try:
+        return os.getcwd()
+    except OSError as error:
+        raise_if_from_handler(error)
+        return None
 
 
 def _closed() -> UnavailableError:
@@ -335,7 +343,7 @@ def _new_socket_path() -> str:
     with contextlib.suppress(OSError):
         parents.insert(0, tempfile.gettempdir())
     for parent in parents:
-        directory = os.path.join(parent, f"tenure-{os.getuid()}")
+        directory = os.path.join(parent, f"tenure-{os.geteuid()}")
         path = os.path.join(directory, f"{secrets.token_hex(8)}.sock")
         if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX and _is_private(directory):
             return path
@@ -350,4 +358,4 @@ def _is_private(directory: str) -> bool:
         found = os.lstat(directory)
     except OSError:
         return False
-    return stat.S_ISDIR(found.st_mode) and found.st_uid == os.getuid() and not found.st_mode & 0o077
+    return stat.S_ISDIR(found.st_mode) and found.st_uid == os.geteuid() and not found.st_mode & 0o077

@@ -1,5 +1,6 @@
 """Finds the addresses of hosts."""
 
+import codecs
 import contextlib
 import socket
 from functools import partial
@@ -11,6 +12,9 @@ from tenure._sync import Latch, start_thread
 
 # How long a connection waits for a look-up if an earlier one has found addresses.
 REFRESH_WAIT_MAX = 0.25
+
+# `socket` and `ssl` would import it at their first host name, when a worker may no longer read Python's own files.
+codecs.lookup("idna")
 
 
 class Resolver:

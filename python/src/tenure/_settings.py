@@ -9,7 +9,7 @@ import math
 import os
 import re
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
 from ipaddress import ip_address
 from pathlib import Path
@@ -74,8 +74,8 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
     if found.url:
         found = replace(found, url=_paths.url_with_home(found.url))
     for path in _files(environment, system):
-        if (text := _read(path, must_exist=False)) is not None:
-            of_file = _from_file(path, text)
+        if (text := _read(path, _is_absent)) is not None:
+            of_file = _from_file(path, text, needs_key=found.api_key is None)
             # A URL that is not used must cause no warning or error about its data.
             if found.url is None and of_file.url:
                 of_file = replace(of_file, url=_url_beside(path, of_file.url))
@@ -84,7 +84,8 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
         found = replace(found, url=DEFAULT_URL)
     if found.api_key is None and _is_local(found.url or ""):
         path = _paths.file(os.path.join(variables.get("TENURE_DATA", DEFAULT_DATA), KEY_FILE))
-        if (text := _read(path, must_exist=False)) is not None:
+        # The user has not named this file, so it may belong to another user.
+        if (text := _read(path, lambda *_: True)) is not None:
             found = replace(found, api_key=key_in(text, str(path)))
     return found
 
@@ -173,7 +174,7 @@ def header_fault(name: str, value: object) -> str | None:
     return None
 
 
-def _from_file(path: Path, text: str) -> Settings:
+def _from_file(path: Path, text: str, needs_key: bool) -> Settings:
     try:
         content: dict[str, Any] = parse_toml(text)
     except (ValueError, RecursionError) as error:
@@ -195,7 +196,7 @@ def _from_file(path: Path, text: str) -> Settings:
     api_key = None
     if "api_key" in content:
         api_key = key_in(str(content["api_key"]), f"{path}: api_key")
-    elif key_file := beside("api_key_file"):
+    elif needs_key and (key_file := beside("api_key_file")):
         api_key = key_in(_read(key_file) or "", str(key_file))
     timeout = content.get("connect_timeout")
     return Settings(
@@ -217,18 +218,25 @@ def _url_beside(path: Path, url: str) -> str:
         raise SettingsError(f"{path}: url: {error}") from None
 
 
-def _read(path: Path, must_exist: bool = True) -> str | None:
+def _read(path: Path, is_ignored: Callable[[Path, OSError], bool] = lambda *_: False) -> str | None:
     try:
         # Editors of Windows put a byte order mark before a text.
-        return path.read_text(encoding="utf-8-sig")
+        return path.read_text(encoding="utf-8").removeprefix("\ufeff")
     except (OSError, UnicodeDecodeError) as error:
         raise_if_from_handler(error)
-        if isinstance(error, FileNotFoundError):
-            if must_exist:
-                raise SettingsError(f"cannot read {path}: it does not exist") from None
+        if isinstance(error, OSError) and is_ignored(path, error):
             return None
+        if isinstance(error, FileNotFoundError):
+            raise SettingsError(f"cannot read {path}: it does not exist") from None
         why = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
         raise SettingsError(f"cannot read {path}: {why}") from None
+
+
+def _is_absent(path: Path, error: OSError) -> bool:
+    """Whether a file is missing, or in a directory that this user may not enter, such as the home of another user."""
+    if isinstance(error, PermissionError):
+        return not os.path.lexists(path)
+    return isinstance(error, FileNotFoundError | NotADirectoryError)
 
 
 def _is_local(url: str) -> bool:
