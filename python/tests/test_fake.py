@@ -110,6 +110,39 @@ def test_at_least_outlasts_the_release(client: tenure.Tenure) -> None:
     assert client.lock("a").try_acquire() is None
 
 
+def test_longest_at_least_counts(client: tenure.Tenure) -> None:
+    for grant in [client.lock("a", shared=True, at_least=span).acquire() for span in ("1h", "1ms")]:
+        assert grant.release()
+    with pytest.raises(tenure.LockHeldError):
+        client.lock("a", wait=0.05).acquire()
+
+
+def test_at_least_outlasts_a_hand_over(client: tenure.Tenure) -> None:
+    assert client.resume(client.lock("a", at_least="1h").acquire().hand_over()).release()
+    assert client.lock("a").try_acquire() is None
+
+
+def test_break_ends_at_least_only_for_its_lock(backend: Backend, client: tenure.Tenure) -> None:
+    grant = client.lock("a", "b", at_least="1h").acquire()
+    backend.lose("a")
+    assert not grant.release()
+    assert client.lock("b").try_acquire() is None
+    assert client.lock("a", wait=0).acquire().release()
+
+
+def test_waiters_are_cancelled_together(backend: Backend, client: tenure.Tenure) -> None:
+    async def test() -> None:
+        async with aio.Tenure(backend.url, api_key=KEY) as locks:
+            calls = [asyncio.create_task(locks.lock("a").acquire()) for _ in range(50)]
+            await asyncio.to_thread(await_waiters, client, "a", len(calls))
+            for call in calls:
+                call.cancel()
+            await asyncio.to_thread(await_waiters, client, "a", 0)
+
+    with backend.hold("a"):
+        asyncio.run(test())
+
+
 @pytest.mark.parametrize(("method", "reason"), [("lose", "broken"), ("recall", "recalled")])
 def test_holder_is_told(backend: Backend, client: tenure.Tenure, method: str, reason: str) -> None:
     grant = client.lock("a").acquire()

@@ -2,6 +2,7 @@ package tenuretest
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -160,7 +161,7 @@ func (s *Server) acquire(session *session, request wire.Acquire) wire.Result {
 func (s *Server) releaseEach(session *session, requests []entry) (response wire.BatchResults) {
 	for _, request := range requests {
 		_, id, _ := strings.Cut(request.Lease, "/")
-		response.Results = append(response.Results, s.release(session, id))
+		response.Results = append(response.Results, s.release(session, cmp.Or(id, request.RequestID)))
 	}
 	return response
 }

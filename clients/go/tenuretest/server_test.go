@@ -40,6 +40,19 @@ func TestBreakEndsTheGrantAndServesTheWaiter(t *testing.T) {
 	expectError(t, rival.Close(), nil)
 }
 
+func TestWaitersAreCancelledTogether(t *testing.T) {
+	server := tenuretest.NewServer(t)
+	client := server.Client()
+	defer lock(t, client, "a").Unlock()
+	ctx, cancel := context.WithCancel(background)
+	for range 50 {
+		go client.Lock(ctx, "a")
+	}
+	server.AwaitWaiters("a", 50)
+	cancel()
+	server.AwaitWaiters("a", 0)
+}
+
 func TestRecallLeavesTheLockToItsHolder(t *testing.T) {
 	server := tenuretest.NewServer(t)
 	grant := lock(t, server.Client(), "a")

@@ -73,6 +73,9 @@ export class MemoryBackend implements Backend, Issuer {
   }
 
   async #enqueue(claim: Claim, signal: Signal): Promise<Holding> {
+    const mismatch = claim.names.find((name) => this.#claimsOf(name).some(({ permits }) => permits !== claim.permits));
+    if (mismatch && !claim.job)
+      throw toError({ status: 409, code: "capacity_mismatch", detail: `${mismatch} is in use with another size` });
     const mailbox = new Mailbox<Holding>();
     this.#waiters.set(claim, mailbox);
     this.#serve();
@@ -101,7 +104,7 @@ export class MemoryBackend implements Backend, Issuer {
     const outcome = last?.holding.runEnd?.outcome;
     const isDue = !last || outcome === "not_begun" || Date.now() >= last.endsAt;
     const mayRun = isDue || job.rerun || (outcome !== "finished" && last.retries < (job.retries ?? 0));
-    const hasRoom = this.#hasRoom(name, claim);
+    const hasRoom = this.#claimsOf(name).length === 0 && this.#hasRoom(name, claim);
     const mayWait = isDue && job.schedule && job.startWait && !last?.holding.isValid && !this.#waitingJobs.has(name);
     if (!mayRun && hasRoom && outcome !== "finished")
       this.settings.warn(`${name} is skipped, and the outcome of its last run is: ${outcome}`);
@@ -169,6 +172,12 @@ export class MemoryBackend implements Backend, Issuer {
     const entry = { claim, granted: { lease: `lease-${this.#lastToken}`, owner: claim.ownerPrefix, locks } };
     this.#entries.set(entry.granted.lease, entry);
     return entry;
+  }
+
+  /** Those of the holders and the waiters. */
+  #claimsOf(name: string): Claim[] {
+    const waiting = [...this.#waiters.keys()].filter(({ names }) => names.includes(name));
+    return [...this.#entriesOf(name).map(({ claim }) => claim), ...waiting];
   }
 
   #entriesOf(name: string): Entry[] {

@@ -86,6 +86,28 @@ testBoth("readers, permits and intervals limit the holders", async (locks) => {
   for (const ran of [true, false]) assert.equal((await locks.once("job", 600_000, () => {})).ran, ran);
 });
 
+testBoth("lock in use keeps its kind and size", async (locks) => {
+  const kinds = [
+    [{}, { permits: 8 }],
+    [{ shared: true }, { permits: 8 }],
+    [{ permits: 1 }, { permits: 2 }],
+    [{ permits: 2 }, {}],
+  ];
+  for (const [held, wanted] of kinds) {
+    await using _ = await locks.lock("sized", held);
+    await assert.rejects(locks.tryLock("sized", wanted), { code: "capacity_mismatch" });
+  }
+});
+
+testBoth("job does not pass a waiter for several locks", async (locks) => {
+  const blocker = await locks.lock("awaited/2");
+  const waiter = locks.lock(["awaited/1", "awaited/2"]);
+  assert.equal(await locks.tryLock("awaited/1"), null);
+  assert.equal((await locks.once("awaited/1", 600_000, { startWait: 0 }, () => {})).ran, false);
+  await blocker.release();
+  await (await waiter).release();
+});
+
 testBoth("failed job is retried as often as allowed, and a rerun needs no period", async (locks) => {
   const fail = () => locks.once("retried", 600_000, { retries: 1 }, () => Promise.reject(new Error("failure")));
   await assert.rejects(fail(), /failure/);

@@ -33,8 +33,8 @@ class FakeServer:
     """Has locks, semaphores, elections, hand-overs and jobs in memory, on a free port of 127.0.0.1. It accepts any key.
 
     Other calls, such as those of tables and `leaders()`, raise a `RequestError` with the code `not_supported`. Sessions
-    do not expire, `lock_delay` has no effect, and deadlocks are not found. A job with a `schedule` is due once, at its
-    first call, and no job waits for an earlier run.
+    do not expire, `lock_delay` has no effect, and deadlocks are not found. A `schedule` is not checked, and its job is
+    due once, at its first call. No job waits for an earlier run.
 
     Its methods take full names, with the prefix of a client's URL.
     """

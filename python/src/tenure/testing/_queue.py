@@ -62,7 +62,7 @@ class Queue:
     def __init__(self) -> None:
         self.claims: list[Claim] = []
         self.leases: dict[str, Claim] = {}
-        self._reserved_until: dict[str, float] = {}
+        self.reserved_until: dict[str, float] = {}
         self._tokens = itertools.count(1)
 
     def add(self, claim: Claim) -> None:
@@ -89,8 +89,9 @@ class Queue:
         claim.end = claim.end or reason
         if claim in self.claims:
             self.claims.remove(claim)
-            if claim.at_least and reason == "released":
-                self._reserved_until.update(dict.fromkeys(claim.tokens, claim.since + claim.at_least))
+            if claim.at_least and reason != "handed_over":
+                for name in claim.tokens:
+                    self.reserved_until[name] = max(self.reserved_until.get(name, 0), claim.since + claim.at_least)
 
     def advance(self) -> None:
         """Ends what has expired, and grants what is free."""
@@ -121,7 +122,7 @@ class Queue:
     def _can_grant(self, claim: Claim) -> bool:
         for name, lock in claim.locks.items():
             ahead = list(itertools.takewhile(lambda other: other is not claim, self.of(name)))
-            if now() < self._reserved_until.get(name, 0) or not all(other.tokens for other in ahead):
+            if now() < self.reserved_until.get(name, 0) or not all(other.tokens for other in ahead):
                 return False
             together = [lock, *(other.locks[name] for other in ahead)]
             is_shared = all(one.get("mode") == "shared" for one in together)

@@ -51,6 +51,7 @@ class Routes:
         with self._changed:
             for claim in (holders := self._holders(name)):
                 self._queue.remove(claim, "broken")
+            self._queue.reserved_until.pop(name, None)
             self._notify(holders, "lost", reason="broken")
 
     def recall(self, name: str, within: float) -> None:
@@ -109,7 +110,8 @@ class Routes:
             case "acquire":
                 return {"results": [_result("grant", partial(self._acquire, session), it) for it in body["requests"]]}
             case "release":
-                return {"results": [_result("release", self._release, it) for it in body["requests"]]}
+                entries = [{**it, "session": session.id} for it in body["requests"]]
+                return {"results": [_result("release", self._release, it) for it in entries]}
             case "wait":
                 return self._wait(session, int(body["after"]), now() + body["hold"])
             case "end":
@@ -165,7 +167,7 @@ class Routes:
     def _hand_over(self, body: Fields) -> Fields:
         old = self._held(body["lease"])
         session = self._session(body["session"]) if "session" in body else Session(body["ttl"])
-        new = Claim(session, {**body, "locks": old.locks.values(), "note": old.note})
+        new = Claim(session, {**body, "locks": old.locks.values(), "note": old.note, "at_least": old.at_least})
         self._queue.claims.insert(self._queue.claims.index(old), new)
         self._queue.remove(old, "handed_over")
         self._queue.grant(new)

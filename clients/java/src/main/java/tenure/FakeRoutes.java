@@ -48,7 +48,7 @@ final class FakeRoutes {
     }
 
     synchronized void breakLock(String name) {
-        for (Entry holder : locks.holders(name)) {
+        for (Entry holder : requireHolders(name)) {
             holder.isBroken = true;
             announce(holder, "lost", merge(BROKEN, Map.of("name", name, "token", holder.token)));
             locks.remove(holder, List.of(name));
@@ -57,7 +57,15 @@ final class FakeRoutes {
 
     synchronized void recall(String name, long withinNanos) {
         var recall = Map.of("name", name, "within", Json.seconds(withinNanos), "by", "test", "reason", "test");
-        locks.holders(name).forEach(it -> announce(it, "recalled", merge(recall, Map.of("token", it.token))));
+        requireHolders(name).forEach(it -> announce(it, "recalled", merge(recall, Map.of("token", it.token))));
+    }
+
+    private List<Entry> requireHolders(String name) {
+        List<Entry> holders = locks.holders(name);
+        if (holders.isEmpty()) {
+            throw new IllegalStateException("nobody holds the lock " + name);
+        }
+        return holders;
     }
 
     private synchronized Map<String, ?> respond(Request request) throws InterruptedException {

@@ -20,12 +20,20 @@ public final class FakeServer {
         return new Tenure.Builder(routes);
     }
 
-    /** Takes a lock from its holders. They learn of it a moment later, with the reason {@code broken}. */
+    /**
+     * Takes a lock from its holders. They learn of it a moment later, with the reason {@code broken}.
+     *
+     * @throws IllegalStateException if nobody holds it
+     */
     public void breakLock(String name) {
         routes.breakLock(Arguments.name(name));
     }
 
-    /** Asks the holders of a lock to release it. */
+    /**
+     * Asks the holders of a lock to release it.
+     *
+     * @throws IllegalStateException if nobody holds it
+     */
     public void recall(String name, Duration within) {
         routes.recall(Arguments.name(name), Arguments.nanos(within, "within"));
     }

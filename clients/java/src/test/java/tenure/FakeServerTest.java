@@ -1,6 +1,9 @@
 package tenure;
 
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
 import java.time.Duration;
+import org.junit.jupiter.api.Test;
 
 final class FakeServerTest extends ServerContract {
     private final FakeServer server = new FakeServer();
@@ -18,5 +21,11 @@ final class FakeServerTest extends ServerContract {
     @Override
     void recall(String name, Duration within) {
         server.recall(name, within);
+    }
+
+    @Test
+    void freeLockCannotBeBrokenOrRecalled() {
+        assertThrows(IllegalStateException.class, () -> breakLock("typo"));
+        assertThrows(IllegalStateException.class, () -> recall("typo", Duration.ofSeconds(1)));
     }
 }
