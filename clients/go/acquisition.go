@@ -333,10 +333,8 @@ func (r *request) cancelLocked() {
 	if a := r.acquisition; r.mayHaveEffectLocked() {
 		withdrawn := make(chan struct{})
 		a.withdrawn = withdrawn
-		go func() {
-			defer close(withdrawn)
-			r.session.cancelRequest(a.caller, r.id, a.fullNames())
-		}()
+		entry := wire.Release{RequestID: r.id, Names: a.fullNames()}
+		release{session: r.session, caller: a.caller, entry: entry, endLocked: func(error) { close(withdrawn) }}.beginLocked()
 	}
 }
 

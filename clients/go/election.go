@@ -139,7 +139,7 @@ func (c *Client) readLock(ctx context.Context, name string) (view wire.LockView,
 func (c *Client) read(ctx context.Context, get call, response wire.Response) error {
 	ctx, cancel := endingWith(ctx, c.closing)
 	defer cancel()
-	err := c.transport.repeat(ctx, get, response, func(err error) bool {
+	_, err := c.transport.repeat(ctx, get, response, func(err error) bool {
 		return isTemporary(err) || c.transport.mayGetNewKey(err)
 	})
 	if c.closing.Err() != nil {

@@ -245,7 +245,11 @@ func (h *holding) beginRelease(caller context.Context) error {
 	for _, stop := range h.watches {
 		stop()
 	}
-	release{holding: h, caller: caller, runEnd: h.runEnd}.beginLocked()
+	if h.isRun {
+		go h.finishRun(caller, h.runEnd)
+	} else {
+		release{session: h.session, caller: caller, entry: h.releaseBody(), endLocked: h.endReleaseLocked}.beginLocked()
+	}
 	return h.releaseErr
 }
 

@@ -93,7 +93,8 @@ func (h *holding) releaseWithNote(ctx context.Context, end wire.RunEnd) (err err
 func (h *holding) renew(ctx context.Context, note string) error {
 	body := wire.Renew{Name: h.onlyName(), Lease: h.lease, Note: shorten(note, noteBytesMax)}
 	renewal := call{isEssential: true, path: "renew", body: body}
-	return h.client.transport.repeat(ctx, renewal, &wire.KeptAlive{}, isTemporaryForRelease)
+	_, err := h.client.transport.repeat(ctx, renewal, &wire.KeptAlive{}, isTemporaryForRelease)
+	return err
 }
 
 // concludeRun is the last step of Once, after which the program may exit.

@@ -6,26 +6,40 @@ import (
 	"tenure.invalid/tenure/internal/wire"
 )
 
-// A release ends a holding at the server. Only its first attempt can share a request.
+// A release ends a grant or a request at the server. After a failure, it is repeated in a request of its own.
 type release struct {
-	holding *holding
-	caller  context.Context
-	runEnd  wire.RunEnd
+	session   *session
+	caller    context.Context
+	entry     wire.Release // without the session
+	endLocked func(error)
 }
 
 func (r release) beginLocked() {
-	if s := r.holding.session; r.holding.isRun || s.hasOlderServer || s.lacksSharedRelease {
-		go r.finishAlone(nil)
+	if s := r.session; s.hasOlderServer || s.lacksSharedRelease {
+		go r.finishAlone(result{})
 	} else {
 		s.releases.addLocked(r)
 	}
 }
 
-// prepareReleasesLocked makes a batch for the outbox. With one name in each entry, it cannot have too many bytes.
+func (r release) isCancellation() bool { return r.entry.Lease == "" }
+
+// body is that of a request of its own.
+func (r release) body() wire.Release {
+	body := r.entry
+	if r.isCancellation() {
+		body.Session = r.session.secret
+	}
+	return body
+}
+
+// prepareReleasesLocked makes a batch for the outbox. It counts names, which also bounds its bytes.
 func (s *session) prepareReleasesLocked(ready []release) (count int, send func()) {
-	count = min(len(ready), batchRequestsMax)
-	if s.lacksSharedRelease {
-		count = 1
+	for names := 0; count < len(ready); count++ {
+		names += max(len(ready[count].entry.Names), 1)
+		if count > 0 && (names > batchRequestsMax || s.lacksSharedRelease) {
+			break
+		}
 	}
 	return count, func() { s.sendReleases(ready[:count]) }
 }
@@ -35,10 +49,13 @@ func (s *session) sendReleases(releases []release) {
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
 	for i, r := range releases {
-		if err := results[i].err; err != nil && isTemporaryForRelease(err) {
-			go r.finishAlone(err)
-		} else {
-			r.endLocked(err)
+		switch res := results[i]; {
+		case r.isCancellation() && detailsOf(res.err).Reason == "slow":
+			r.beginLocked() // Hundreds of single writes at one server would keep another from writing the lock.
+		case res.err != nil && isTemporaryForRelease(res.err):
+			go r.finishAlone(res)
+		default:
+			r.endLocked(errorOfRelease(res.isUncertain, res.err))
 		}
 	}
 }
@@ -47,12 +64,13 @@ func (s *session) attemptReleases(releases []release) []result {
 	t := s.client.transport
 	ctx, cancel := s.releaseContext(releases[0].caller)
 	defer cancel()
+	if len(releases) == 1 {
+		isUncertain, err := t.sendHedged(ctx, call{path: "release", body: releases[0].body()}, &wire.Released{})
+		return []result{{err: err, isUncertain: isUncertain}}
+	}
 	body := wire.Batch[wire.Release]{Session: s.secret, Requests: make([]wire.Release, len(releases))}
 	for i, r := range releases {
-		body.Requests[i] = r.holding.releaseBody()
-	}
-	if len(releases) == 1 {
-		return []result{{err: t.send(ctx, call{path: "release", body: body.Requests[0]}, &wire.Released{})}}
+		body.Requests[i] = r.entry
 	}
 	response := &wire.BatchResults{Expected: len(releases), IsOfReleases: true}
 	return t.sendBatch(ctx, call{path: s.path + "/release", body: body}, response, s.useSingleReleases)
@@ -64,27 +82,41 @@ func (s *session) useSingleReleases() {
 	s.lacksSharedRelease = true
 }
 
-// finishAlone repeats the release until the server has responded. It begins with a pause, unless the failure is nil.
-func (r release) finishAlone(failure error) {
-	h := r.holding
-	ctx, cancel := h.session.releaseContext(r.caller)
+// finishAlone repeats the release until the server has responded. It begins with a pause if a first attempt has failed.
+func (r release) finishAlone(first result) {
+	s := r.session
+	ctx, cancel := s.releaseContext(r.caller)
 	defer cancel()
-	if failure != nil {
-		backOff(ctx, 0, failure)
+	if first.err != nil {
+		backOff(ctx, 0, first.err)
 	}
-	var err error
-	if h.isRun {
-		err = h.releaseRun(ctx, r.runEnd)
-	} else {
-		err = h.session.release(ctx, h.releaseBody())
+	if r.isCancellation() && s.cancellations.take(ctx) {
+		defer s.cancellations.give()
 	}
-	h.client.mu.Lock()
-	defer h.client.mu.Unlock()
+	err := errorOfRelease(first.isUncertain || mayHaveEffect(first.err), s.release(ctx, r.body()))
+	s.client.mu.Lock()
+	defer s.client.mu.Unlock()
 	r.endLocked(err)
 }
 
-func (r release) endLocked(err error) {
-	h := r.holding
+// errorOfRelease is nil if the server has forgotten a lease that another attempt may have released.
+func errorOfRelease(isUncertain bool, err error) error {
+	if isUncertain && codeOf(err) == "lost" && detailsOf(err).Reason == "unknown" {
+		return nil
+	}
+	return err
+}
+
+func (h *holding) finishRun(caller context.Context, end wire.RunEnd) {
+	ctx, cancel := h.session.releaseContext(caller)
+	defer cancel()
+	err := h.releaseRun(ctx, end)
+	h.client.mu.Lock()
+	defer h.client.mu.Unlock()
+	h.endReleaseLocked(err)
+}
+
+func (h *holding) endReleaseLocked(err error) {
 	if h.releaseErr == nil && err != nil {
 		h.releaseErr = h.client.prefix.removeFromError(h.session.explainReleaseLocked(err), h.name)
 	}

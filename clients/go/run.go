@@ -305,7 +305,7 @@ func (r *run) attempt(ctx context.Context, c call, response wire.Response) (isUn
 func (r *run) finish(ctx context.Context, end wire.RunEnd) error {
 	r.isOpen = false
 	var response wire.Finished
-	err := r.client.transport.repeat(ctx, r.finishCall(end), &response, isTemporaryForRelease)
+	_, err := r.client.transport.repeat(ctx, r.finishCall(end), &response, isTemporaryForRelease)
 	if err == nil && !*response.Recorded {
 		return newLoss(LostError{Reason: "unknown"})
 	}

@@ -10,7 +10,7 @@ import (
 	"tenure.invalid/tenure/internal/wire"
 )
 
-// cancellationsMax leaves half of the connections to holders when many waiters give up together.
+// cancellationsMax leaves half of the connections to holders when many cancellations are sent alone.
 const cancellationsMax = shortCallsMax / 2
 
 // errAbandoned ends a session in the client that still exists at the server.
@@ -146,18 +146,9 @@ func (s *session) resubmitLocked(cause error) {
 	}
 }
 
-func (s *session) cancelRequest(caller context.Context, id string, names []string) {
-	ctx, cancel := s.releaseContext(caller)
-	defer cancel()
-	if s.cancellations.take(ctx) {
-		defer s.cancellations.give()
-		_ = s.release(ctx, wire.Release{Session: s.secret, RequestID: id, Names: names}) // No caller waits for it.
-	}
-}
-
 func (s *session) release(ctx context.Context, body wire.Release) error {
 	release := call{isEssential: true, path: "release", body: body}
-	return s.client.transport.repeat(ctx, release, &wire.Released{}, isTemporaryForRelease)
+	return errorOfRelease(s.client.transport.repeat(ctx, release, &wire.Released{}, isTemporaryForRelease))
 }
 
 // releaseContext has the caller's values, and lasts as long as the session. After the limit of Close, a release still

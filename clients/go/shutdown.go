@@ -136,7 +136,7 @@ func (s *session) requestEnd(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, c.connectTimeout)
 	defer cancel()
 	end := call{isEssential: true, path: s.path + "/end", body: wire.InSession{Session: s.secret}}
-	err := c.transport.repeat(ctx, end, &wire.SessionEnded{}, isTemporaryForRelease)
+	_, err := c.transport.repeat(ctx, end, &wire.SessionEnded{}, isTemporaryForRelease)
 	if err != nil && codeOf(err) != "session_ended" {
 		return withCause(ErrUnknown, err)
 	}

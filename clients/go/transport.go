@@ -84,29 +84,33 @@ func newTransport(s *settings, log *logger, hasGrants func() bool) (*transport, 
 }
 
 // repeat sends a call until it succeeds or has an error that is final. When ctx ends, it returns a failure.
-func (t *transport) repeat(ctx context.Context, c call, response wire.Response, isTemporary func(error) bool) error {
+// isUncertain is true if an attempt had an unknown outcome.
+func (t *transport) repeat(
+	ctx context.Context, c call, response wire.Response, isTemporary func(error) bool,
+) (isUncertain bool, _ error) {
 	var last error
 	for failures := 0; ctx.Err() == nil; failures++ {
-		err := t.sendInTurn(ctx, c, response)
+		isCopyUncertain, err := t.sendInTurn(ctx, c, response)
+		isUncertain = isUncertain || isCopyUncertain || mayHaveEffect(err)
 		if err == nil || !isTemporary(err) {
-			return err
+			return isUncertain, err
 		}
 		if ctx.Err() == nil {
 			last = err
 		}
 		backOff(ctx, failures, err)
 	}
-	return &failure{cause: t.explain(last), mayHaveEffect: true}
+	return isUncertain, &failure{cause: t.explain(last), mayHaveEffect: true}
 }
 
-func (t *transport) sendInTurn(ctx context.Context, c call, response wire.Response) error {
+func (t *transport) sendInTurn(ctx context.Context, c call, response wire.Response) (isUncertain bool, err error) {
 	if c.kind == shortCall {
 		if !t.slotsFor(c).take(ctx) {
-			return &failure{cause: errNoResponse}
+			return false, &failure{cause: errNoResponse}
 		}
 		defer t.slotsFor(c).give()
 	}
-	return t.send(ctx, c, response)
+	return t.sendHedged(ctx, c, response)
 }
 
 func (t *transport) slotsFor(c call) limiter {

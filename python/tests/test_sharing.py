@@ -12,7 +12,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
-from conftest import KEY, SOON, AsyncTest, break_lock
+from conftest import KEY, SOON, AsyncTest, await_waiters, break_lock
 
 import tenure
 from tenure import aio
@@ -231,3 +231,32 @@ def test_signal_handler_can_wait_for_other_threads(
     monkeypatch.setattr("tenure._retry.Waiting.for_server", interrupt_main_thread)
     with locks.lock("a"):
         assert results == [True]
+
+
+@pytest.mark.parametrize("has_route", [True, False])
+def test_cancellations_share_requests_if_the_server_can(
+    work: Work, locks: tenure.Tenure, monkeypatch: pytest.MonkeyPatch, has_route: bool
+) -> None:
+    send_now, are_cancelled, paths = Transport.send_now, threading.Event(), list[str]()
+
+    async def send(transport: Transport, request: Request, timeout: float = SOON) -> Response:
+        if request.path.endswith("/release"):
+            are_cancelled.wait(SOON)
+            paths.append(request.path)
+            if request.path != "/v1/release" and not has_route:
+                raise tenure.RequestError("", code="not_found", fields={"status": 404})
+        return await send_now(transport, request, timeout)
+
+    async def test(client: aio.Tenure) -> None:
+        calls = await begin(client, "a" * 20)
+        await asyncio.to_thread(await_waiters, locks, "a", len(calls))
+        for call in calls:
+            call.cancel()
+        await asyncio.wait(calls)
+        are_cancelled.set()
+        await asyncio.to_thread(await_waiters, locks, "a", 0)
+        assert len(paths) <= (2 if has_route else len(calls) + 1)
+
+    monkeypatch.setattr(Transport, "send_now", send)
+    with locks.lock("a"):
+        work(test)

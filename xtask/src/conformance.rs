@@ -6,10 +6,10 @@ use crate::pytest::Pytest;
 use crate::tools::{self, OPENSSL, PYTHON, Tool};
 use crate::{Outcome, clients, rust_tests, turn};
 
-pub(crate) const TOOLS: &[Tool] = &[OPENSSL, PYTHON, Tool::PythonVenv];
+pub(crate) const TOOLS: &[Tool] = &[OPENSSL, PYTHON, Tool::PythonVenv, Tool::Database("postgres")];
 const SUITE: &str = "testing/conformance";
 
-/// Arguments: none, and the clients of this repository take turns at the scenarios; `--all`, and each runs all, as do broken
+/// Arguments: none, and the scenarios and the clients of this repository take turns; `--all`, and each runs all, as do broken
 /// clients that test the suite; or the command of a driver.
 ///
 /// # Errors

@@ -18,13 +18,14 @@ function warn(message: string): void {
 }
 
 async function acquire(id: string, [name = "", wait, ...words]: string[]): Promise<void> {
-  const { under, at_most = Infinity } = Object.fromEntries(words.map((word) => word.split("=")));
+  const { under, permits, at_most = Infinity } = Object.fromEntries(words.map((word) => word.split("=")));
   const controller = new AbortController();
   acquires.set(id, controller);
   const grant = await locks.lock(name, {
     wait: wait === "forever" ? Infinity : Number(wait) * 1000,
     signal: controller.signal,
     under: grants.get(under),
+    permits: permits && Number(permits),
     atMost: Number(at_most) * 1000,
   });
   grants.set(id, grant);

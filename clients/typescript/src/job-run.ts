@@ -17,6 +17,7 @@ import {
   type Failure,
   type Granted,
   HOLD_MS,
+  isUnknown,
   type Rejection,
   type Reply,
   type RunId,
@@ -213,11 +214,7 @@ export class JobRun implements Issuer {
       const before = this.#pending;
       this.#pending = start;
       const outcome = await this.#backend.attempt(call, signal);
-      const isUnknown =
-        outcome.kind === "failed"
-          ? outcome.mayBeExecuted
-          : outcome.kind === "rejected" && outcome.rejection.code === "bug";
-      if (!isUnknown) this.#pending = before;
+      if (!isUnknown(outcome)) this.#pending = before;
       this.#failure = outcome.kind === "failed" ? outcome : undefined;
       if (outcome.kind !== "failed") return outcome;
       const explain = explainWrongSettings(servers, this.settings, outcome, failures);

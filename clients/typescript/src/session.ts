@@ -17,8 +17,10 @@ import { receiveReports, ThreadTask } from "./thread.js";
 import { after, detach, hasForegroundWork, inForeground, pause, within } from "./waiting.js";
 import {
   type Call,
+  type Cancellation,
   calls,
   type Granted,
+  isUnknown,
   type Notices,
   type Opened,
   type Outcome,
@@ -62,9 +64,9 @@ export class Session implements Issuer {
   isReserved = false;
   readonly #holdings = new Map<Holding, ThreadTask | undefined>();
   readonly #notices = new NoticeRouter();
-  readonly #releases = new Outbox<Target, Outcome<Released>>(this.pool, "release", {
-    countLocks: () => 1,
-    send: (targets) => this.#sendReleases(targets),
+  readonly #releases = new Outbox<Target | Cancellation, Outcome<Released>>(this.pool, "release", {
+    countLocks: (entry) => ("names" in entry ? entry.names.length : 1),
+    send: (entries) => this.#sendReleases(entries),
   });
   readonly #keepAlives: KeepAlives;
   readonly #thread: ThreadTask | undefined;
@@ -171,9 +173,9 @@ export class Session implements Issuer {
   }
 
   /** Repeats a request that frees a lock, until the server replies or the session has ended. */
-  deliver<T>(call: Call<T>): Promise<Reply<T> | undefined> {
+  deliver<T>(call: Call<T>, onOutcome?: (outcome: Outcome<T>) => void): Promise<Reply<T> | undefined> {
     const giveUpAt = now() + this.settings.connectTimeout;
-    return this.#repeat("release", call, () => !this.ending || (this.#isAbandoned && now() < giveUpAt));
+    return this.#repeat("release", call, () => !this.ending || (this.#isAbandoned && now() < giveUpAt), onOutcome);
   }
 
   /** Forgets a grant, which `free` ends at the server. */
@@ -189,8 +191,12 @@ export class Session implements Issuer {
 
   async cancel(request_id: string, shortNames: string[]): Promise<void> {
     const names = shortNames.map((name) => this.settings.prefix.add(name));
-    const call = calls.release({ session: this.opened.session, request_id, names });
-    await this.#repeat("cancel", call, () => !this.ending);
+    let outcome: Outcome<Released> | undefined;
+    // Hundreds of single writes at one server would keep another from writing the lock.
+    do outcome = await this.#releases.send({ request_id, names });
+    while (outcome?.kind === "failed" && outcome.isSlow);
+    if (outcome && (await replyOrPause(outcome, 0))) return;
+    await this.#repeat("cancel", this.#releaseCall({ request_id, names }), () => !this.ending);
   }
 
   handOver({ name, lease }: Holding, ttlMs: number): Promise<Reply<Granted> | undefined> {
@@ -232,15 +238,25 @@ export class Session implements Issuer {
 
   /** Only the first attempt shares a request, so that a release that fails delays no other again. */
   async #deliverRelease(target: Target): Promise<Reply<Released> | undefined> {
-    const outcome = await this.#releases.send(target);
-    return (outcome && (await replyOrPause(outcome, 0))) ?? this.deliver(calls.release(target));
+    const first = await this.#releases.send(target);
+    let isUncertain = first !== undefined && isUnknown(first);
+    const reply =
+      (first && (await replyOrPause(first, 0))) ??
+      (await this.deliver(calls.release(target), (outcome) => (isUncertain ||= isUnknown(outcome))));
+    // The server may have forgotten a lease that an earlier attempt has released.
+    const isForgotten = reply?.kind === "rejected" && reply.rejection.reason === "unknown";
+    return isUncertain && isForgotten ? undefined : reply;
   }
 
-  /** Returns no outcomes if it leaves the releases to `deliver`. */
-  async #sendReleases(targets: Target[]): Promise<Outcome<Released>[]> {
+  #releaseCall(entry: Target | Cancellation): Call<Released> {
+    return calls.release("lease" in entry ? entry : { session: this.opened.session, ...entry });
+  }
+
+  /** Returns no outcomes if it leaves the entries to requests of their own. */
+  async #sendReleases(entries: (Target | Cancellation)[]): Promise<Outcome<Released>[]> {
     if (this.ending || !this.#canShareReleases) return [];
-    if (targets.length === 1) return [await this.servers.send(calls.release(targets[0] as Target))];
-    const outcomes = await this.servers.sendShared(calls.releaseMany(this.opened, targets));
+    if (entries[0] && entries.length === 1) return [await this.servers.send(this.#releaseCall(entries[0]))];
+    const outcomes = await this.servers.sendShared(calls.releaseMany(this.opened, entries));
     if (!outcomes) this.#canShareReleases = false;
     return outcomes ?? [];
   }
@@ -325,20 +341,26 @@ export class Session implements Issuer {
     );
   }
 
-  async #repeat<T>(kind: RequestKind, call: Call<T>, isWanted: () => boolean): Promise<Reply<T> | undefined> {
+  async #repeat<T>(
+    kind: RequestKind,
+    call: Call<T>,
+    isWanted: () => boolean,
+    onOutcome?: (outcome: Outcome<T>) => void,
+  ): Promise<Reply<T> | undefined> {
     for (let failures = 0; ; failures++) {
       const outcome = await this.pool.run(kind, async () => (isWanted() ? this.servers.send(call) : undefined));
       if (!outcome) return undefined;
+      onOutcome?.(outcome);
       const reply = await replyOrPause(outcome, failures);
       if (reply) return reply;
     }
   }
 }
 
-/** Pauses and returns nothing if a request that frees a lock must be repeated: also after 401 and 429. */
+/** Pauses and returns nothing if a request that frees a lock must be repeated: also after 401, 429 and 500. */
 async function replyOrPause<T>(outcome: Outcome<T>, failures: number): Promise<Reply<T> | undefined> {
   if (outcome.kind === "done") return outcome;
-  if (outcome.kind === "rejected" && ![401, 429].includes(outcome.rejection.status)) return outcome;
+  if (outcome.kind === "rejected" && ![401, 429, 500].includes(outcome.rejection.status)) return outcome;
   await pause(retryDelayMs(outcome.kind === "failed" ? outcome : {}, failures));
   return undefined;
 }

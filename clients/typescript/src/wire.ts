@@ -10,6 +10,7 @@ export type Renewed = Notices & { valid_for: number };
 export type Opened = Renewed & { id: string; session: string; ttl: number; cursor?: string };
 /** The grant of a release or renewal. */
 export type Target = { lease: string; name: string | undefined };
+export type Cancellation = { request_id: string; names: string[] };
 export type Granted = { lease: string; owner: string } & (LockToken | { locks: LockToken[] });
 export type News = Notices & { cursor: string; granted: Granted[]; changed?: { owner: string }[]; resync?: boolean };
 export type View = { holders: Holder[]; cursor: string };
@@ -112,7 +113,7 @@ export const calls = {
     headers: hasSeveralNames ? { "tenure-independent": "true" } : undefined,
     isSuccess: ({ results }) => hasResults(results, requests.length, isGranted),
   }),
-  releaseMany: ({ id, session }: Opened, requests: Target[]): SharedCall<Released> => ({
+  releaseMany: ({ id, session }: Opened, requests: (Target | Cancellation)[]): SharedCall<Released> => ({
     path: `sessions/${id}/release`,
     body: { session, requests },
     isSuccess: ({ results }) => hasResults(results, requests.length, isReleased),
@@ -221,6 +222,12 @@ function interpretRejection(rejection: Rejection): Outcome<never> {
   if (status < 502) return { kind: "rejected", rejection };
   const [isOverload, isSlow] = [reason === "overloaded", reason === "slow"];
   return { kind: "failed", error: toCause(rejection), mayBeExecuted: status !== 503, isOverload, isSlow };
+}
+
+/** Whether an attempt without a result may have been executed. */
+export function isUnknown(outcome: Outcome<unknown>): boolean {
+  if (outcome.kind === "failed") return outcome.mayBeExecuted;
+  return outcome.kind === "rejected" && outcome.rejection.code === "bug";
 }
 
 /** Whether the server is too old for a route of the session. */

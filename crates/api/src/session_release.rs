@@ -9,7 +9,7 @@ use crate::problem::Problem;
 use crate::wire;
 
 /// `POST /v1/sessions/{id}/release`. Its entries are read one by one, so that an invalid one does not fail the others.
-#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct SessionReleaseRequest {
@@ -20,6 +20,17 @@ pub struct SessionReleaseRequest {
     /// 1 to 256 requests, each with `lease` or `request_id`, and without `session` and `leases`.
     #[schema(value_type = Vec<ReleaseRequest>, min_items = 1, max_items = 256)]
     pub requests: Vec<Box<serde_json::value::RawValue>>,
+}
+
+impl SessionReleaseRequest {
+    /// The releases and cancellations of this session.
+    pub fn new(session: SessionHandle, requests: &[ReleaseRequest]) -> Self {
+        let encode = |it| serde_json::value::to_raw_value(it).expect("a request has only text");
+        SessionReleaseRequest {
+            session: Some(session),
+            requests: requests.iter().map(encode).collect(),
+        }
+    }
 }
 
 /// The response to the releases of a session.

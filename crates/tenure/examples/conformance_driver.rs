@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure::{
-    AcquireError, CLOSE_LIMIT_DEFAULT, ConnectError, Error, Grant, Lease, LossReason, ReleaseError,
-    RunError, SessionEnd, State, Stop, Tenure, Turn,
+    AcquireError, CLOSE_LIMIT_DEFAULT, ConnectError, Error, Grant, Lease, LossReason, Permits,
+    ReleaseError, RunError, SessionEnd, State, Stop, Tenure, Turn,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -30,6 +30,7 @@ struct Driver {
 struct Acquire {
     name: String,
     wait: Option<Duration>,
+    permits: Option<Permits>,
     under: Option<Lease>,
     at_most: Option<Duration>,
 }
@@ -105,6 +106,7 @@ impl Driver {
         let mut acquire = Acquire { name: name.to_owned(), wait, ..Acquire::default() };
         for option in options {
             match option.split_once('=') {
+                Some(("permits", count)) => acquire.permits = Permits::new(count.parse()?),
                 Some(("under", outer)) => acquire.under = Some(self.grants.lock()[outer].lease()),
                 Some(("at_most", span)) => acquire.at_most = Some(seconds(span)?),
                 _ if *option == "plain" => {}
@@ -178,7 +180,10 @@ impl Driver {
 
 impl Acquire {
     async fn send(self, tenure: &Tenure) -> Result<Grant, AcquireError> {
-        let mut request = tenure.lock(self.name);
+        let mut request = match self.permits {
+            Some(permits) => tenure.semaphore(self.name, permits),
+            None => tenure.lock(self.name),
+        };
         if let Some(wait) = self.wait {
             request = request.wait(wait);
         }

@@ -51,7 +51,7 @@ class Acquire(Submission):
                 raise
             waiters.fall_back()
             return []
-        results = _results(response.json(), "grant", count)
+        results = results_of(response.json(), "grant", count)
         waiters.answered_at = now()
         return results
 
@@ -65,7 +65,7 @@ class Release(Submission):
         self._ticket, self._transport, self._deadline = ticket, transport, now() + ANSWER_MAX
 
     async def execute(self) -> TenureError | None:
-        """Returns why it has not succeeded. A failure counts only in a request of its own, or after `ANSWER_MAX`."""
+        """Returns why it has not succeeded. It repeats a shared request or an unknown outcome once."""
         try:
             self.join()
             result = await self._wait_for_result()
@@ -76,11 +76,14 @@ class Release(Submission):
         return result if isinstance(result, TenureError) else None
 
     async def _wait_for_result(self) -> Result:
+        is_repeated = False
         while self.result is None:
             if failure := self.failure:
-                if not self.was_shared or isinstance(failure, RequestError):
+                # Only a response can report a loss.
+                is_unknown = isinstance(failure, OutcomeUnknownError) and not is_repeated
+                if not (self.was_shared or is_unknown) or isinstance(failure, RequestError):
                     return failure
-                self.failure = None
+                self.failure, is_repeated = None, True
                 self.paused_until = now() + _retry.delay(1, getattr(failure, "retry_after", 0.0), _retry.jitter())
             if now() >= self._deadline:
                 return self._transport.route.late_error()
@@ -108,7 +111,7 @@ class Release(Submission):
             if _problems.is_missing_route(error):
                 self._outbox.is_shared = False
             raise
-        return _results(answer, "release", count) if count > 1 else [answer]
+        return results_of(answer, "release", count) if count > 1 else [answer]
 
 
 def _in_session(session: Session, verb: str, entries: list[str], deadline: float) -> Request:
@@ -117,7 +120,8 @@ def _in_session(session: Session, verb: str, entries: list[str], deadline: float
     return Request("POST", path, data, None, HEDGE_DELAY, expects="results", deadline=deadline)
 
 
-def _results(answer: Mapping[str, Any], success: str, count: int) -> list[Result]:
+def results_of(answer: Mapping[str, Any], success: str, count: int) -> list[Result]:
+    """Those of the entries of a shared request."""
     try:
         results = [result.get(success) or _problems.error_in(result["error"]) for result in answer["results"]]
         if len(results) == count:

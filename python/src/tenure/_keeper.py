@@ -16,12 +16,14 @@ from typing import Any
 from urllib.parse import quote
 
 from tenure import _process, _retry, _runs, _self_wait, _session_wait
+from tenure._batches import results_of
 from tenure._clock import now
 from tenure._exit import CLOSE_MAX
 from tenure._http import Request
 from tenure._io import run
 from tenure._lease import Cause
-from tenure._problems import closed
+from tenure._outbox import Result
+from tenure._problems import closed, is_caused_by_sharing
 from tenure._route import HEDGE_DELAY
 from tenure._session import Session
 from tenure._sync import Latch, start_thread
@@ -248,16 +250,46 @@ class Keeper:
 
         Thousands of tasks can be cancelled at once, which must not delay the next keep-alive.
         """
-        while (ticket := session.next_release()) and not (session.is_drained() or session.is_over()) and now() < until:
+        singles_left = refusals = 0
+        while not (session.is_drained() or session.is_over()) and now() < until:
+            if not (tickets := session.next_releases()):
+                break
+            timeout = min(_timeout(session), max(until - now(), session.ttl / 10))
+            if len(tickets) > 1 and singles_left <= 0:
+                # A proxy may refuse only shared requests, so ever more go alone between two attempts.
+                refusals = 0 if self._release_together(session, tickets, timeout) else refusals + 1
+                singles_left = 2**refusals - 1
+                continue
             try:
-                self._release(ticket, min(_timeout(session), max(until - now(), session.ttl / 10)))
+                self._release(tickets[0], timeout)
             except TenureError:
+                session.postpone_release(tickets[0])
                 return False
-            session.forget(ticket)
+            session.forget(tickets[0])
+            singles_left -= 1
         return True
+
+    def _release_together(self, session: Session, tickets: list[Ticket], timeout: float) -> bool:
+        """Makes one attempt. False: all have to be repeated."""
+        body = {"session": session.secret, "requests": [ticket.release_entry() for ticket in tickets]}
+        try:
+            answer = self._post(timeout, f"/v1/sessions/{session.id}/release", body, "results")
+            results = results_of(answer, "release", len(tickets))
+        except TenureError as error:
+            session.can_share_releases = not is_caused_by_sharing(error)
+            return False
+        for ticket, result in zip(tickets, results, strict=True):
+            if _is_final(result):
+                session.forget(ticket)
+            else:
+                session.postpone_release(ticket)
+        return any(map(_is_final, results))
 
     def _end(self, session: Session) -> None:
         session.wait_for_callbacks(now() + CLOSE_MAX / 2)
+        while self._has_lock_delay and len(tickets := session.next_releases()) > 1:
+            if not self._release_together(session, tickets, CLOSE_MAX):
+                break
         # If a step fails, the locks expire with the session.
         with contextlib.suppress(TenureError):
             for ticket in list(session.tickets):
@@ -334,6 +366,10 @@ def _supervise(work: Callable[[Session], None], session: Session) -> None:
                 was_logged = True
             except MemoryError:
                 continue
+
+
+def _is_final(result: Result) -> bool:
+    return result.code not in _TEMPORARY if isinstance(result, RequestError) else not isinstance(result, TenureError)
 
 
 def _timeout(session: Session) -> float:

@@ -13,10 +13,10 @@ from tenure import _process
 from tenure._clock import now
 from tenure._http import Request, Response
 from tenure._lease import Cause, Lease, grace_for, valid_until
-from tenure._outbox import Outbox, Outboxes
+from tenure._outbox import ENTRIES_MAX, Outbox, Outboxes
 from tenure._reporter import Reporter
 from tenure._route import HEDGE_DELAY
-from tenure._sync import Latch, Wakeup, first_key, first_keys
+from tenure._sync import Latch, Wakeup, first_keys
 from tenure._ticket import Ticket
 from tenure._transport import Transport, encode
 from tenure._waiters import Waiters
@@ -39,6 +39,8 @@ class Session(Lease):
         """All that the server may have."""
         self.releases: OrderedDict[Ticket, None] = OrderedDict()
         """Those that the keeper has to release."""
+        self.can_share_releases = True
+        """False if the keeper's shared request has met an older server, or was too large."""
         self.lost: dict[Ticket, None] = {}
         """Those that are lost and not released."""
         self.waiters, self.reporter = Waiters(opened.get("cursor")), Reporter()
@@ -143,9 +145,18 @@ class Session(Lease):
         names = set(ticket.names)
         return any(old.owner == ticket.owner or not names.isdisjoint(old.names) for old in first_keys(self.releases))
 
-    def next_release(self) -> Ticket | None:
-        """The ticket that has waited longest for its release."""
-        return first_key(self.releases)
+    def next_releases(self) -> list[Ticket]:
+        """The ticket that has waited longest for its release, and those that can share its request."""
+        tickets = first_keys(self.releases, ENTRIES_MAX if self.can_share_releases else 1)
+        plain = list(itertools.takewhile(lambda ticket: not (ticket.run or ticket.undo), tickets))
+        # Counting locks also bounds the size of the request.
+        totals = itertools.accumulate(len(ticket.names) for ticket in plain)
+        return plain[: sum(total <= ENTRIES_MAX for total in totals)] or tickets[:1]
+
+    def postpone_release(self, ticket: Ticket) -> None:
+        """Lets the other releases go before one that has failed."""
+        with contextlib.suppress(KeyError):
+            self.releases.move_to_end(ticket)
 
     async def keep_alive(self, send: Callable[[Request], Awaitable[Response]], deadline: float = math.inf) -> None:
         """Renews it, or learns that it has ended."""

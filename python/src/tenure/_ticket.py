@@ -139,11 +139,12 @@ class Ticket(GrantState):
 
     def release_request(self) -> tuple[str, Mapping[str, Any]]:
         """Path and body of the request that ends it in any state."""
-        if self.undo:
-            return self.undo
-        if self.lease:
-            return "/v1/release", self.target()
-        return "/v1/release", {"names": self.names, "request_id": self.request_id, "session": self.session.secret}
+        entry = self.release_entry()
+        return self.undo or ("/v1/release", entry if "lease" in entry else {**entry, "session": self.session.secret})
+
+    def release_entry(self) -> Mapping[str, Any]:
+        """Its release or cancellation in a request of the session."""
+        return self.target() if self.lease else {"names": self.names, "request_id": self.request_id}
 
     def report_recall(self, recall: Recall) -> None:
         text = "the lock %s is recalled within %g s: %s"

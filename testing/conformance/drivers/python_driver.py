@@ -45,7 +45,7 @@ class Driver:
             case ["acquire", id, name, wait, *words]:
                 options = dict(word.partition("=")[::2] for word in words)
                 _, steps = self._workers[id] = self._workers.get(options.get("under", "")) or self._start_worker()
-                steps.put_nowait(partial(self._acquire, id, name, wait, options.get("at_most")))
+                steps.put_nowait(partial(self._acquire, id, name, wait, options))
             case ["once", id, name, every]:
                 self._start(self._once(id, name, float(every)))
             case ["finish", id, outcome]:
@@ -84,9 +84,10 @@ class Driver:
 
         return self._start(work()), steps
 
-    async def _acquire(self, id: str, name: str, wait: str, at_most: str | None) -> None:
+    async def _acquire(self, id: str, name: str, wait: str, options: dict[str, str]) -> None:
+        limit, permits = None if wait == "forever" else wait, int(options["permits"]) if "permits" in options else None
         # A reentrant grant encloses later ones as a block does, and can be released before them.
-        lock = self._locks.lock(name, wait=None if wait == "forever" else wait, at_most=at_most, reentrant=True)
+        lock = self._locks.lock(name, wait=limit, permits=permits, at_most=options.get("at_most"), reentrant=True)
         try:
             grant = self._grants[id] = await lock.acquire()
         except LockHeldError:

@@ -69,8 +69,9 @@ class Driver(logging.Handler):
     async def _acquire(self, id: str, name: str, wait: float, options: dict[str, str]) -> None:
         under = self._grants[options["under"]] if "under" in options else None
         at_most = float(options["at_most"]) if "at_most" in options else None
+        permits = int(options["permits"]) if "permits" in options else None
         try:
-            grant = self._grants[id] = await self._client.acquire(name, wait, under, at_most)
+            grant = self._grants[id] = await self._client.acquire(name, wait, permits, under, at_most)
         except RequestError as error:
             say(f"held {id}" if error.code == "held" else f"error {id} {error.code}")
         else:

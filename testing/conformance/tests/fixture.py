@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any, TypeVar
 
+from database import RelayedPostgres
 from driver import Driver, Program
 from harness.cluster import SQLITE, Cluster, Node
 from proxy import Proxy
@@ -15,6 +16,9 @@ T = TypeVar("T")
 
 
 class Fixture:
+    database: RelayedPostgres
+    """Only with `has_postgres`."""
+
     def __init__(self, cleanup: AsyncExitStack, cluster: Cluster, command: Sequence[str]) -> None:
         self.cluster, self.proxy = cluster, Proxy(cleanup)
         self._cleanup, self._command = cleanup, command
@@ -49,6 +53,7 @@ def run(
     nodes: int = 3,
     is_relayed: bool = False,
     has_database: bool = False,
+    has_postgres: bool = False,
 ) -> None:
     """Runs a test of the program with this command. Only relayed nodes can be cut off."""
 
@@ -56,11 +61,15 @@ def run(
         async with AsyncExitStack() as cleanup:
             directory = cleanup.enter_context(tempfile.TemporaryDirectory(prefix="tenure-conformance-"))
             cluster = Cluster(cleanup, Path(directory), nodes)
+            fixture = Fixture(cleanup, cluster, command)
             if is_relayed:
                 await cluster.relay_traffic()
             if has_database:
                 cluster.share_database(SQLITE)
+            if has_postgres:
+                fixture.database = RelayedPostgres(cleanup)
+                cluster.share_database(await fixture.database.listen())
             await cluster.start()
-            await test(Fixture(cleanup, cluster, command))
+            await test(fixture)
 
     asyncio.run(start_and_test())

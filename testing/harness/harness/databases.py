@@ -24,7 +24,7 @@ class Database(Daemon):
             shutil.chown(self.directory, user)
 
     def run(self, tool: str, *arguments: str) -> None:
-        command = [_find_program(tool), *arguments]
+        command = [find_program(tool), *arguments]
         subprocess.run(command, user=self.user, cwd=self.directory, stdout=subprocess.DEVNULL, check=True)
 
 
@@ -44,7 +44,7 @@ class Postgres(Database):
         self.start()
 
     def command(self) -> list[str | Path]:
-        return [_find_program("postgres"), "-D", "data", *self._options]
+        return [find_program("postgres"), "-D", "data", *self._options]
 
 
 class MariaDb(Database):
@@ -63,7 +63,7 @@ class MariaDb(Database):
 
     def command(self) -> list[str | Path]:
         files = [f"--{name}={self.directory / name}" for name in ("socket", "pid-file")]
-        return [_find_program("mariadbd"), *self._options, *files, f"--bind-address={HOST}", f"--port={self.port}"]
+        return [find_program("mariadbd"), *self._options, *files, f"--bind-address={HOST}", f"--port={self.port}"]
 
 
 class Redis(Database):
@@ -75,10 +75,10 @@ class Redis(Database):
         self.start()
 
     def command(self) -> list[str | Path]:
-        return [_find_program("redis-server"), "--bind", HOST, "--port", str(self.port), "--save", "", *self._options]
+        return [find_program("redis-server"), "--bind", HOST, "--port", str(self.port), "--save", "", *self._options]
 
 
-def _find_program(name: str) -> str | Path:
+def find_program(name: str) -> str | Path:
     """Debian has a directory for each version of PostgreSQL."""
     found = max(Path("/usr/lib/postgresql").glob(f"*/bin/{name}"), default=None) or shutil.which(name)
     assert found, f"{name} is missing: run `cargo xtask tools`"

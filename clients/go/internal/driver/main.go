@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"runtime"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -92,6 +93,9 @@ func (d *driver) beginAcquire(id, name, wait string, words []string) {
 			parent = d.grant(value).Context()
 		case "at_most":
 			options = append(options, tenure.WithAtMost(parseSeconds(value)))
+		case "permits":
+			permits, _ := strconv.Atoi(value) // The client refuses 0.
+			options = append(options, tenure.WithPermits(permits))
 		case "plain":
 			isPlain = true
 		}

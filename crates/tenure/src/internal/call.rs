@@ -50,6 +50,11 @@ pub(crate) trait Call: Clone + Send + Sync + 'static {
     /// Changes that, if the call can wait. `None`: until the end of its wait.
     fn set_hold(&mut self, _hold: Option<Seconds>) {}
 
+    /// The success that a failure stands for if an earlier attempt may have been executed.
+    fn earlier_success(_failure: &Failure) -> Option<Self::Answer> {
+        None
+    }
+
     /// Changes every lock name of the request.
     fn rename(&mut self, _rename: Rename<'_>) -> Result<(), Refusal> {
         Ok(())

@@ -11,7 +11,6 @@ use tenure_core::{
     SessionId, TableName, Token, Topic,
 };
 
-use super::Failure;
 use super::answer::{Done, RowFound};
 use super::call::{Call, Rename, Shorten, calls};
 use super::call_kind::CallKind;
@@ -20,7 +19,8 @@ use super::call_kind::CallKind::{AtMostOnce, Ending, Read, Renewal, Repeatable};
 use super::embedded::{Embedded, needs_server};
 #[cfg(feature = "remote")]
 use super::http::{HttpAnswer, HttpCall, paths};
-use crate::error::Refusal;
+use super::{Denied, Failure};
+use crate::error::{LossReason, Refusal};
 
 /// Longest time of a membership change: a new node must catch up meanwhile.
 const MEMBERSHIP_CHANGE_MAX: Duration = Duration::from_secs(60);
@@ -104,6 +104,19 @@ calls! {
     HttpCall::post("/v1/release", &c.0), b.service.release(&b.identity, c.0), {
         fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
             self.0.name.iter_mut().chain(&mut self.0.names).try_for_each(rename)
+        }
+        /// Over a database, a lock remembers only its last grants.
+        fn earlier_success(failure: &Failure) -> Option<Released> {
+            let released = Released { released: true, cancelled: false, depth: None, held_for: Seconds::default() };
+            matches!(failure.denial(), Some(Denied::Lost(LossReason::Unknown))).then_some(released)
+        }
+    };
+
+    ReleaseInSession { session: SessionHandle, requests: Vec<ReleaseRequest> } -> ReleaseResults, |c, b| Ending,
+    HttpCall::post(format!("/v1/sessions/{}/release", c.session.id), &SessionReleaseRequest::new(c.session, &c.requests)),
+    b.service.release_each(&b.identity, c.session, c.requests.into_iter().map(Ok)), {
+        fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
+            self.requests.iter_mut().flat_map(|it| it.name.iter_mut().chain(&mut it.names)).try_for_each(rename)
         }
     };
 

@@ -16,6 +16,7 @@ use super::lease::{HeldGrant, SessionState};
 use super::{Client, Failure};
 use crate::error::{Error, Refusal};
 
+mod cancellations;
 pub(crate) mod row;
 pub(crate) mod run;
 pub(crate) mod work;

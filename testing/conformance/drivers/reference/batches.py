@@ -20,6 +20,7 @@ class Waiter:
     name: str
     until: float
     owner: str
+    permits: int | None
     request_id: str = ""
     is_queued: bool = False
     grant: Fields | None = None
@@ -29,7 +30,8 @@ class Waiter:
     def body(self) -> Fields:
         """The fields that all routes for an acquire have."""
         wait = min(max(self.until - now(), 0), WAIT_MAX)
-        return {"request_id": self.request_id, "owner": self.owner, "wait": math.ceil(wait * 1000) / 1000}
+        size = {"permits": self.permits} if self.permits else {}
+        return {**size, "request_id": self.request_id, "owner": self.owner, "wait": math.ceil(wait * 1000) / 1000}
 
 
 Entry = tuple[Waiter, "asyncio.Future[Fields]"]

@@ -12,7 +12,7 @@ from reference.bugs import has_bug
 from reference.credentials import Credentials
 from reference.grant import Grant
 from reference.jobs import Job, Run
-from reference.responses import RequestError
+from reference.responses import Fields, RequestError
 from reference.runtime import TIMER_INTERVAL, back_off, now, run_until, spawn
 from reference.servers import Servers
 from reference.session import LOGGER, Session
@@ -40,26 +40,28 @@ class Client:
         if has_bug("ends_session_at_sigterm"):
             asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, lambda: spawn(self._exit()))
 
-    async def acquire(self, name: str, wait: float, under: Grant | None, at_most: float | None) -> Grant:
+    async def acquire(
+        self, name: str, wait: float, permits: int | None, under: Grant | None, at_most: float | None
+    ) -> Grant:
         """Waits for so many seconds (rule 27). Raises `RequestError`."""
         if self._is_closed.is_set() and not has_bug("acquires_after_close"):
             raise RequestError("closed")
         closing = asyncio.Event() if self._is_closed.is_set() or has_bug("close_keeps_waiters") else self._is_closed
-        waiter = Waiter(name, now() + wait, f"o{0 if has_bug('one_owner') else next(self._owners)}")
+        waiter = Waiter(name, now() + wait, f"o{0 if has_bug('one_owner') else next(self._owners)}", permits)
         try:
             async with asyncio.timeout(_limit_of_call(wait)):
-                session, token = await run_until(closing, self._acquire(waiter), RequestError("closed"))
+                session, granted = await run_until(closing, self._acquire(waiter), RequestError("closed"))
         except TimeoutError:
             is_held = waiter.is_queued and (not self._servers.is_away or has_bug("queued_means_held"))
             raise RequestError("held" if is_held else "unavailable") from None
         if closing.is_set():
-            spawn(session.release(name, waiter.request_id))
+            spawn(session.cancel(name, waiter.request_id))
             raise RequestError("closed")
-        work = Work(name, token, waiter.request_id)
+        work = Work(name, granted["token"], waiter.request_id)
         session.add(work)
         if under:
             under.work.nest(work)
-        return Grant(session, work, at_most)
+        return Grant(session, work, granted["lease"], at_most)
 
     async def once(self, name: str, every: float, job: Job) -> bool:
         """Rule 29. Returns whether the job has run."""
@@ -103,7 +105,7 @@ class Client:
         if has_bug("ends_session_at_limit"):
             spawn(session.end())
 
-    async def _acquire(self, waiter: Waiter) -> tuple[Session, int]:
+    async def _acquire(self, waiter: Waiter) -> tuple[Session, Fields]:
         ended = 0
         while True:
             waiters = await self._open_session()

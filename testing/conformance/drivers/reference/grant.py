@@ -15,8 +15,8 @@ RELEASE_MAX = 10.0
 class Grant:
     """A lock that was acquired."""
 
-    def __init__(self, session: Session, work: Work, at_most: float | None) -> None:
-        self.work, self._session = work, session
+    def __init__(self, session: Session, work: Work, lease: str, at_most: float | None) -> None:
+        self.work, self._session, self._lease = work, session, lease
         self._finalizer = weakref.finalize(self, _report_leak, session, work)
         self._finalizer.atexit = False
         self._timer = spawn(_end_after(at_most, session, work)) if at_most and not has_bug("ignores_at_most") else None
@@ -38,14 +38,14 @@ class Grant:
             has_bug("no_release_after_limit") and not session.is_renewed
         ):
             return False
-        await asyncio.wait([spawn(session.release(work.name, work.request_id))], timeout=RELEASE_MAX)
-        return was_valid
+        done, _ = await asyncio.wait([spawn(session.release(work.name, self._lease))], timeout=RELEASE_MAX)
+        return was_valid and all(release.result() for release in done)
 
 
 def _report_leak(session: Session, work: Work) -> None:
     """Rule 28: the work can still be running."""
     if has_bug("releases_leaked_grant"):
-        spawn(session.release(work.name, work.request_id))
+        spawn(session.cancel(work.name, work.request_id))
     if not has_bug("silent_leak"):
         LOGGER.warning("nobody can release %s", work.name)
 
@@ -56,4 +56,4 @@ async def _end_after(seconds: float, session: Session, work: Work) -> None:
     work.lose("at_most")
     await asyncio.sleep(session.grace)
     if not has_bug("keeps_lock_after_at_most"):
-        await session.release(work.name, work.request_id)
+        await session.cancel(work.name, work.request_id)

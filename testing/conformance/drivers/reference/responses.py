@@ -25,25 +25,33 @@ NO_SUCH_ROUTE = ("not_found", "method_not_allowed")
 class RequestError(Exception):
     """A final error."""
 
-    def __init__(self, code: str) -> None:
+    def __init__(self, code: str, reason: str | None = None) -> None:
         super().__init__(code)
-        self.code = code
+        self.code, self.reason = code, reason
 
 
 class TransientError(Exception):
     """A failure: the request can be sent again."""
+
+    def __init__(self, message: str, *, may_have_run: bool = True) -> None:
+        super().__init__(message)
+        self.may_have_run = may_have_run
 
 
 class RateLimitError(TransientError):
     """The request can be sent again after a pause, to the same server."""
 
     def __init__(self, retry_after: float) -> None:
-        super().__init__("status 429")
+        super().__init__("status 429", may_have_run=False)
         self.retry_after = 0 if has_bug("ignores_retry_after") else retry_after
 
 
 class OverloadError(TransientError):
     """Rule 30: the server refuses new work."""
+
+
+class SlowEntryError(TransientError):
+    """Rule 31: the server is still executing this entry."""
 
 
 class ForeignError(TransientError):
@@ -77,10 +85,12 @@ def classify(problem: Fields) -> RequestError | TransientError:
     if status == 429 and is_rate and not has_bug("rate_limit_is_final"):
         return RateLimitError(problem["retry_after"])
     if problem.get("reason") == "overloaded":
-        return OverloadError("overloaded")
+        return OverloadError("overloaded", may_have_run=False)
+    if problem.get("reason") == "slow":
+        return SlowEntryError("slow")
     if status == 503 or (status == 504 and not has_bug("504_is_final")) or (status == 401 and has_bug("repeats_401")):
-        return TransientError(f"status {status}")
-    return RequestError(problem["code"])
+        return TransientError(f"status {status}", may_have_run=status == 504)
+    return RequestError(problem["code"], problem.get("reason"))
 
 
 def outcome_of(result: Fields, success: str) -> Outcome:

@@ -7,13 +7,14 @@ import logging
 
 from reference.bugs import has_bug
 from reference.outbox import Outbox
-from reference.responses import NO_SUCH_ROUTE, Fields, Outcome, RequestError, TransientError, outcome_of
+from reference.responses import NO_SUCH_ROUTE, Fields, Outcome, RequestError, SlowEntryError, TransientError, outcome_of
 from reference.runtime import TIMER_INTERVAL, back_off, now, spawn
 from reference.servers import Servers
 from reference.work import Work
 
 LATE = 1.0
 GRACE_MAX = 5.0
+CANCELLATIONS_MAX = 8
 
 LOGGER = logging.getLogger("reference")
 
@@ -40,6 +41,7 @@ class Session:
         self._recalls: set[tuple[str, int]] = set()
         self._releases = Outbox(servers.pool, self._send_releases)
         self._can_share_releases = True
+        self._cancellations = asyncio.Semaphore(1000 if has_bug("cancellations_fill_pool") else CANCELLATIONS_MAX)
         self._last_failure = ""
         self._valid_until: float = sent + opened["valid_for"]
         self._counted_time = sent
@@ -77,25 +79,43 @@ class Session:
         with contextlib.suppress(RequestError):
             await self.servers.call(f"{self.path}/end", {"session": self.secret})
 
-    async def release(self, name: str, request_id: str) -> None:
+    async def release(self, name: str, lease: str) -> bool:
+        """Rule 13. False: the server reports a loss."""
+        outcomes = await self._deliver({"name": name, "lease": lease}, contextlib.nullcontext())
+        if not (outcomes and isinstance(last := outcomes[-1], RequestError) and last.code == "lost"):
+            return True
+        is_uncertain = any(isinstance(each, TransientError) and each.may_have_run for each in outcomes)
+        is_forgotten = last.reason == "unknown" and not has_bug("forgotten_release_is_a_loss")
+        return (is_uncertain or has_bug("ignores_unknown_lease")) and (is_forgotten or has_bug("repetition_hides_loss"))
+
+    async def cancel(self, name: str, request_id: str) -> None:
         """Rule 13: ends a request in any state."""
-        entry = {"name": name, "request_id": request_id}
-        for failures in itertools.count():
-            if self.has_ended.is_set() or (failures and has_bug("releases_once")):
-                return
-            [outcome] = await self._releases.send([entry], is_alone=failures > 0 or not self._can_share_releases)
+        await self._deliver({"name": name, "request_id": request_id}, self._cancellations)
+
+    async def _deliver(self, entry: Fields, slots: contextlib.AbstractAsyncContextManager[None]) -> list[Outcome]:
+        """Returns the outcome of each attempt. A request of its own needs one of the `slots`."""
+        outcomes: list[Outcome] = []
+        while not (self.has_ended.is_set() or (outcomes and has_bug("releases_once"))):
+            can_share = self._can_share_releases and not ("request_id" in entry and has_bug("cancels_alone"))
+            is_alone = bool(outcomes) or not can_share
+            async with slots if is_alone else contextlib.nullcontext():
+                [outcome] = await self._releases.send([entry], is_alone=is_alone)
+            if isinstance(outcome, SlowEntryError) and "request_id" in entry and not has_bug("splits_cancellations"):
+                continue
+            outcomes.append(outcome)
             code = outcome.code if isinstance(outcome, RequestError) else None
             if code in NO_SUCH_ROUTE and not has_bug("needs_shared_release"):
                 self._can_share_releases = False
-            elif not isinstance(outcome, TransientError) and code not in ("unauthenticated", "limit"):
-                return
-            await back_off(failures)
+            elif not isinstance(outcome, TransientError) and code not in ("unauthenticated", "limit", "bug"):
+                break
+            await back_off(len(outcomes) - 1)
+        return outcomes
 
     async def _send_releases(self, entries: list[Fields]) -> list[Outcome]:
         session = {} if has_bug("cancels_without_session") else {"session": self.secret}
         try:
             if len(entries) == 1:
-                return [await self.servers.send("/v1/release", session | entries[0])]
+                return [await self.servers.send("/v1/release", entries[0] | ({} if "lease" in entries[0] else session))]
             response = await self.servers.send(f"{self.path}/release", {**session, "requests": entries})
         except (RequestError, TransientError) as error:
             return [error] * len(entries)
@@ -166,5 +186,5 @@ class Session:
             return
         for work in self.running:
             if has_bug("releases_at_loss") and not work.is_lost:
-                spawn(self.release(work.name, work.request_id))
+                spawn(self.cancel(work.name, work.request_id))
             work.lose("unreachable", self._last_failure or "no response")

@@ -24,15 +24,15 @@ class Waiters:
         self._is_server_older = cursor is None and not has_bug("ignores_missing_cursor")
         spawn(self._follow_news())
 
-    async def acquire(self, waiter: Waiter) -> int:
-        """Returns the token. Rule 13: cancels the request after any other outcome."""
+    async def acquire(self, waiter: Waiter) -> Fields:
+        """Returns the grant. Rule 13: cancels the request after any other outcome."""
         self._by_owner[waiter.owner] = waiter
         self._assign_id(waiter)
         try:
             return await run_until(self.session.has_ended, self._wait_for_grant(waiter), RequestError("session_ended"))
         except (RequestError, asyncio.CancelledError):
             if not has_bug("no_cancellation"):
-                spawn(self.session.release(waiter.name, waiter.request_id))
+                spawn(self.session.cancel(waiter.name, waiter.request_id))
             raise
         finally:
             del self._by_owner[waiter.owner]
@@ -42,7 +42,7 @@ class Waiters:
         waiter.request_id = f"seq-{1 if has_bug('one_request_id') else next(self._numbers):08}"
         waiter.grant, waiter.is_queued = None, False
 
-    async def _wait_for_grant(self, waiter: Waiter) -> int:
+    async def _wait_for_grant(self, waiter: Waiter) -> Fields:
         while not waiter.grant:
             waiter.has_news.clear()
             is_held = self._is_server_older
@@ -61,7 +61,7 @@ class Waiters:
         # Rule 8: a grant needs a session that is valid now.
         while not self.session.is_valid():
             await asyncio.sleep(TIMER_INTERVAL)
-        return int(waiter.grant["token"])
+        return waiter.grant
 
     async def _wait_for_news(self, waiter: Waiter) -> None:
         if has_bug("drops_news_before_waiting"):
@@ -71,7 +71,7 @@ class Waiters:
         elif not self._is_server_older:
             await waiter.has_news.wait()
         if has_bug("new_request_after_news"):
-            await self.session.release(waiter.name, waiter.request_id)
+            await self.session.cancel(waiter.name, waiter.request_id)
             self._assign_id(waiter)
 
     async def _send_held(self, waiter: Waiter) -> Fields:
@@ -134,7 +134,7 @@ class Waiters:
                 waiter.grant = grant
                 waiter.has_news.set()
             elif has_bug("releases_unknown_grants"):
-                spawn(self.session.release(grant["name"], grant["request_id"]))
+                spawn(self.session.cancel(grant["name"], grant["request_id"]))
         for change in news["changed"]:
             if (waiter := self._by_owner.get(change["owner"])) and not has_bug("ignores_changed"):
                 waiter.has_news.set()

@@ -14,6 +14,7 @@ from scenarios import (  # noqa: F401
     requests,
     session,
     sharing,
+    slow_database,
     waiters,
 )
 from scenarios.registry import SCENARIOS, Scenario

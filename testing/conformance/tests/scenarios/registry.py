@@ -9,6 +9,7 @@ Test = Callable[[Fixture], Awaitable[None]]
 
 # Frequent failures.
 LOST = "the client has lost locks"
+FALSE_LOSS = "expected `released`, got `error lost`"
 STILL_VALID = "expected `invalid`, got `valid`"
 FREED = "was freed under its work"
 NOT_FREE = "not within .*: the lock is free"
@@ -27,13 +28,16 @@ class Scenario:
     nodes: int
     is_relayed: bool
     has_database: bool
+    has_postgres: bool
+    takes_turns: bool
+    """False: it runs with each client, also with `--turn`."""
 
     @property
     def name(self) -> str:
         return f"rule{self.rule:02}-{self.test.__name__}"
 
     def run(self, command: list[str]) -> None:
-        run(self.test, command, self.nodes, self.is_relayed, self.has_database)
+        run(self.test, command, self.nodes, self.is_relayed, self.has_database, self.has_postgres)
 
 
 SCENARIOS: list[Scenario] = []
@@ -45,9 +49,13 @@ def rule(
     nodes: int = 1,
     is_relayed: bool = False,
     has_database: bool = False,
+    has_postgres: bool = False,
+    takes_turns: bool = True,
 ) -> Callable[[Test], Scenario]:
     def register(test: Test) -> Scenario:
-        SCENARIOS.append(Scenario(number, test, finds or {}, nodes, is_relayed, has_database))
+        SCENARIOS.append(
+            Scenario(number, test, finds or {}, nodes, is_relayed, has_database, has_postgres, takes_turns)
+        )
         return SCENARIOS[-1]
 
     return register

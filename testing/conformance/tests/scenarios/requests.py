@@ -1,25 +1,40 @@
 """Requests that fail, are repeated, or are cancelled."""
 
+import time
+
 from faults import (
     NOT_EXECUTED,
     OUTCOME_UNKNOWN,
     OVERLOADED,
     Gate,
+    Series,
     delay,
     disconnect,
     fail_entries,
     once,
+    page,
     problem,
     respond,
     when,
 )
 from fixture import Fixture
 from harness.waiting import wait_until
-from scenarios.registry import LOST, NO_REPLY, NOT_FREE, rule
-from scenarios.steps import CONNECTIONS_MAX, LONG_TTL, NOTICE_MAX, TTL, expect_held, expect_one_grant_and_release, queue
+from scenarios.registry import FALSE_LOSS, LOST, NO_REPLY, NOT_FREE, rule
+from scenarios.steps import (
+    CONNECTIONS_MAX,
+    LONG_TTL,
+    NOTICE_MAX,
+    TTL,
+    expect_held,
+    expect_one_grant_and_release,
+    queue,
+    wait_until_told_to_wait,
+)
 
 # Each name then needs a request of its own, so that many callers fill the pool.
 REFUSE_SHARED = when(lambda exchange: exchange.is_shared, fail_entries(OVERLOADED))
+LEASE_UNKNOWN = problem(410, "lost", reason="unknown")
+HIDDEN_LOSS = "expected `error lost`, got `released`"
 
 
 @rule(10, finds={"one_owner": "got `error already_held`", "one_request_id": "got `error request_id_reused`"})
@@ -60,6 +75,38 @@ async def dropped_release_is_repeated(fixture: Fixture) -> None:
     fixture.proxy.request_faults["release"] = once(disconnect)
     await driver.ask("release", "a", "released")
     await fixture.cluster.wait_until_free("a")
+    await driver.acquire("b")
+    fixture.proxy.request_faults["release"] = once(respond(problem(500, "bug")))
+    await driver.ask("release", "b", "released")
+    await fixture.cluster.wait_until_free("b")
+
+
+@rule(13, finds={"forgotten_release_is_a_loss": FALSE_LOSS})
+async def release_that_the_server_has_forgotten_is_no_loss(fixture: Fixture) -> None:
+    fixture.proxy.removes_upgrade = True
+    driver = await fixture.start_driver(LONG_TTL)
+    for number, failures in enumerate([[OUTCOME_UNKNOWN], [page(502)], [OUTCOME_UNKNOWN, NOT_EXECUTED]]):
+        await driver.acquire(name := f"lock{number}")
+        fixture.proxy.response_faults["release"] = Series([*failures, LEASE_UNKNOWN])
+        await driver.ask("release", name, "released")
+    driver.assert_no_loss()
+
+
+@rule(13, finds={"repetition_hides_loss": HIDDEN_LOSS, "ignores_unknown_lease": HIDDEN_LOSS})
+async def release_reports_a_loss(fixture: Fixture) -> None:
+    proxy = fixture.proxy
+    proxy.response_faults["wait"] = Gate()
+    driver = await fixture.start_driver(LONG_TTL)
+    await driver.acquire("forgotten")
+    proxy.request_faults["release"] = respond(LEASE_UNKNOWN)
+    driver.send("release forgotten")
+    reply = await driver.reply("forgotten")
+    # On a busy machine, a second copy of a late request makes the outcome unknown.
+    assert reply == "error lost" or len(proxy.received("release")) > 1, f"expected `error lost`, got `{reply}`"
+    await driver.acquire("broken")
+    await fixture.cluster.break_lock("broken")
+    proxy.request_faults["release"] = when(lambda each: each.is_about("broken"), once(respond(OUTCOME_UNKNOWN)))
+    await driver.ask("release", "broken", "error lost")
 
 
 @rule(13, finds={"no_cancellation": "the queue has 0 waiters"})
@@ -138,6 +185,32 @@ async def release_passes_a_backlog_of_acquires(fixture: Fixture) -> None:
     driver.send("release a")
     await driver.expect("a", "released", NOTICE_MAX)
     assert not await fixture.cluster.tokens("a")
+
+
+@rule(14, finds={"cancellations_fill_pool": "waited for the cancellations"})
+async def release_passes_a_backlog_of_cancellations(fixture: Fixture) -> None:
+    proxy, driver, count = fixture.proxy, await fixture.start_driver(LONG_TTL), 300
+    await driver.acquire("a")
+    await fixture.cluster.acquire("busy")
+    for number in range(count):
+        driver.send(f"acquire waiter{number} busy forever")
+    await wait_until_told_to_wait(fixture, count)
+    proxy.request_faults["release"] = when(lambda exchange: exchange.is_shared, respond(OVERLOADED))
+    proxy.response_faults["release"] = delay(1)
+    for number in range(count):
+        driver.send(f"cancel waiter{number}")
+    await driver.expect(f"waiter{count - 1}", "cancelled")
+    cancelled = time.monotonic()
+    await wait_until(
+        "the first cancellations have ended",
+        lambda: any(each.status and each.arrived > cancelled for each in proxy.answered("release")),
+    )
+    driver.send("release a")
+    await fixture.cluster.wait_until_free("a")
+    waiters = (await fixture.cluster.view("busy"))["queue_length"]
+    assert waiters > count / 3, "the release has waited for the cancellations"
+    proxy.response_faults.clear()
+    await fixture.cluster.wait_for_queue("busy", 0)
 
 
 @rule(15, finds={"repeats_401": "repeated a rejected request"})

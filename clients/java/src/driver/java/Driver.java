@@ -67,7 +67,9 @@ final class Driver {
         LockOptions options = LockOptions.exclusive();
         for (String word : words) {
             String value = word.substring(word.indexOf('=') + 1);
-            if (word.startsWith("under=")) {
+            if (word.startsWith("permits=")) {
+                options = LockOptions.semaphore(Integer.parseInt(value));
+            } else if (word.startsWith("under=")) {
                 options = options.inside(grants.get(value));
             } else if (word.startsWith("at_most=")) {
                 options = options.atMost(seconds(value));

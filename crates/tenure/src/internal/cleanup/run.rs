@@ -8,6 +8,7 @@ use tenure_core::{Lease, LockName, Note, RequestId, SessionHandle};
 
 use super::{CleanupTask, GiveUpAt, PendingSessionEnd, must_repeat};
 use crate::error::LossReason;
+use crate::internal::call::Call;
 use crate::internal::calls::{FinishJob, Release, Renew};
 use crate::internal::lease::SessionState;
 use crate::internal::retry::Backoff;
@@ -104,11 +105,16 @@ impl PendingRunEnd {
 impl Report {
     /// Sends it until the server answers.
     pub(crate) async fn deliver(&self, client: &Client) -> Result<(), Failure> {
-        let mut backoff = Backoff::default();
+        let (mut backoff, mut may_be_released) = (Backoff::default(), false);
         loop {
             match self.send(client).await {
                 Err(failure) if !failure.is_definitive() => {
+                    may_be_released |=
+                        failure.may_have_happened() && matches!(self.run, RunId::Grant { .. });
                     client.back_off(&mut backoff, failure.retry_after()).await;
+                }
+                Err(failure) if may_be_released && Release::earlier_success(&failure).is_some() => {
+                    return Ok(());
                 }
                 answer => return answer,
             }

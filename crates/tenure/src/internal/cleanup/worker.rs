@@ -7,13 +7,15 @@ use tenure_core::Lease;
 use tokio::sync::mpsc;
 
 use super::work::AbandonedWork;
-use super::{CleanupTask, PendingRelease, must_repeat};
+use super::{CleanupTask, PendingRelease, cancellations, must_repeat};
 use crate::internal::calls::{Release, ReleaseMany};
 use crate::internal::retry::Backoff;
 use crate::internal::{Client, Failure};
 
 /// Most leases in one call.
 const LEASES_MAX: usize = 256;
+/// Most tasks that are taken from the queue at once.
+const NEW_TASKS_MAX: usize = 4096;
 /// Most calls under way at once that release a single thing.
 const CALLS_MAX: usize = 32;
 /// Most uncertain rows that are remembered, with their values. If there are more, the oldest is forgotten.
@@ -36,7 +38,7 @@ pub(crate) async fn run(client: &Client, mut received: mpsc::UnboundedReceiver<C
         let is_due = tokio::select! {
             biased;
             () = async { client.runtime.sleep_until(due).await }, if !pending.is_empty() => true,
-            _ = received.recv_many(&mut tasks, LEASES_MAX) => false,
+            _ = received.recv_many(&mut tasks, NEW_TASKS_MAX) => false,
         };
         // A flush waits for earlier tasks that have failed, too.
         if is_due || tasks.iter().any(|task| matches!(task, CleanupTask::Flush(_))) {
@@ -69,9 +71,11 @@ fn forget_oldest_rows(pending: &mut Vec<CleanupTask>) {
 /// Makes one attempt for each task. Returns those to be repeated, in their order.
 async fn run_once(client: &Client, tasks: Vec<CleanupTask>) -> Vec<CleanupTask> {
     let (mut leases, mut singles, mut flushes) = (Vec::new(), Vec::new(), Vec::new());
+    let mut abandoned = Vec::new();
     for task in tasks {
         match task {
             CleanupTask::Release(release) if release.request.is_none() => leases.push(release),
+            CleanupTask::GiveUp(request) => abandoned.push(request),
             CleanupTask::Flush(done) => flushes.push(done),
             single => singles.push(single),
         }
@@ -81,6 +85,9 @@ async fn run_once(client: &Client, tasks: Vec<CleanupTask>) -> Vec<CleanupTask> 
         let batch = leases.split_off(leases.len().saturating_sub(LEASES_MAX));
         again.extend(release_many(client, batch).await.into_iter().map(CleanupTask::Release));
     }
+    let rest = cancellations::send(client, abandoned).await;
+    again.extend(rest.failed.into_iter().map(CleanupTask::GiveUp));
+    singles.extend(rest.alone.into_iter().map(CleanupTask::GiveUp));
     let mut singles = singles.into_iter().peekable();
     while singles.peek().is_some() {
         let batch: Vec<_> = singles.by_ref().take(CALLS_MAX).collect();

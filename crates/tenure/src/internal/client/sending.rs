@@ -42,6 +42,9 @@ impl Client {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };
+            if may_have_happened && let Some(answer) = C::earlier_success(&failure) {
+                return Ok(answer);
+            }
             // Whether a read was executed does not matter, and must not hide the last failure.
             may_have_happened |= failure.may_have_happened() && call.kind() != CallKind::Read;
             let next = self.now() + backoff.after(&failure, self.runtime.random());

@@ -44,8 +44,9 @@ final class Call implements Pool.Sender {
     /** Starts a release or a cancellation. */
     static Call release(Client client, Session session, Map<String, ?> body) {
         Request request = Request.release(body);
-        var call =
-                new Call(client, Pool.Priority.ESSENTIAL, () -> request, Call::isDelivered, isDuring(client, session));
+        // Hundreds of cancellations that are repeated alone must not delay a release.
+        var priority = body.containsKey("lease") ? Pool.Priority.ESSENTIAL : Pool.Priority.NEW_WORK;
+        var call = new Call(client, priority, () -> request, Call::isDelivered, isDuring(client, session));
         session.releases().add(call);
         return call;
     }
@@ -134,6 +135,14 @@ final class Call implements Pool.Sender {
     /** Whether an attempt without a final response may have been executed. */
     boolean mayHaveRun() {
         return mayHaveRun;
+    }
+
+    /** Whether a release has found its grant lost. The server may forget a lease that an earlier attempt released. */
+    boolean reportsLoss() {
+        return response()
+                .filter(it -> it.status() == 410)
+                .filter(it -> !(mayHaveRun && it.text("reason").equals("unknown")))
+                .isPresent();
     }
 
     Failure lastFailure() {

@@ -213,8 +213,7 @@ final class Holding extends GrantState {
         }
         Response response = release.response().orElse(null);
         boolean isGone = response != null && response.status() == 410;
-        // The server may have forgotten a lease that an earlier attempt has released.
-        if (isGone && !(release.mayHaveRun() && response.text("reason").equals("unknown"))) {
+        if (release.reportsLoss()) {
             signal(Stop.loss(response));
         }
         if (isLost()) {

@@ -48,6 +48,11 @@ final class Outbox<P> {
         flush();
     }
 
+    void addAll(List<P> parts) {
+        ready.addAll(parts);
+        flush();
+    }
+
     private void flush() {
         long delayNanos = delayNanos(inFlight.size(), System.nanoTime() - latestSentNanos);
         if (delayNanos > 0) {

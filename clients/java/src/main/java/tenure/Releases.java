@@ -1,11 +1,12 @@
 package tenure;
 
+import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.stream.IntStream;
 
-/** Sends the first attempts of a session's releases and cancellations. A {@link Call} makes any further ones alone. */
+/** Lets a session's releases and cancellations share requests. After a failure, a {@link Call} goes on alone. */
 final class Releases {
     private final Client client;
     private final Session session;
@@ -70,11 +71,19 @@ final class Releases {
                 calls.forEach(Releases.this::add);
                 return;
             }
+            List<Call> slowCancellations = new ArrayList<>();
             for (int index = 0; index < calls.size(); index++) {
                 Response result = response.result(index, "release");
                 attempt.leaveIfFailed(result);
-                calls.get(index).receive(result, attempt);
+                Call call = calls.get(index);
+                if (!call.body().containsKey("lease") && result.isSlow()) {
+                    // Hundreds of single writes at one server would keep another from writing the lock.
+                    slowCancellations.add(call);
+                } else {
+                    call.receive(result, attempt);
+                }
             }
+            outbox.addAll(slowCancellations);
         }
 
         private boolean hasAllResults(Response response) {

@@ -371,8 +371,7 @@ public final class TimedLock implements AutoCloseable {
     }
 
     private void reportLossBeforeRelease(Response response) {
-        // The server may have forgotten a lease that an earlier attempt has released.
-        if (response.status() == 410 && !response.text("reason").equals("unknown")) {
+        if (latest.reportsLoss()) {
             reportLoss(Stop.loss(response));
         }
     }
