@@ -19,7 +19,7 @@ use crate::failure::{Exit, Failure};
 use crate::grant_variables;
 use crate::output::{self, Output, messages, shell_word};
 use crate::supervised_command::Signals;
-use position::report_position;
+use position::report_wait;
 
 /// Longest default note.
 const NOTE_CHARS_MAX: usize = 200;
@@ -87,7 +87,7 @@ pub(crate) fn note_for(mut command: &[OsString]) -> Note {
         .unwrap_or_else(|_| Note::new("").expect("no text is a note"))
 }
 
-/// Acquires the locks, all or none, for as long as this program keeps them alive.
+/// Acquires all locks, or one with `--any`, for as long as this program keeps them alive.
 pub(crate) async fn acquire_for_command(
     tenure: &Tenure,
     names: &[LockName],
@@ -99,15 +99,22 @@ pub(crate) async fn acquire_for_command(
         match options.wait {
             WaitLimit::None => match request(tenure, names, options).try_acquire().await? {
                 Attempt::Granted(grant) => Ok(grant),
-                Attempt::Held(held) => Err(options
-                    .conflict_or_silence(conflict_failure(names, &held, options.conflict), out)),
+                Attempt::Held(held) => {
+                    Err(options.conflict_or_silence(conflict_failure(names, &held, options), out))
+                }
             },
-            _ => wait_for(tenure, names, options, out).await,
+            _ => {
+                let send = async |wait| match wait {
+                    Some(wait) => request(tenure, names, options).wait(wait).acquire().await,
+                    None => request(tenure, names, options).acquire().await,
+                };
+                wait_for(send, names, options, out).await
+            }
         }
     };
     let grant = tokio::select! {
         acquired = attempt => acquired?,
-        never = report_position(tenure, &names[0], &options.note, out) => match never {},
+        never = report_wait(tenure, names, options.mode, &options.note, out) => match never {},
         signal = signals.next_fatal() => return Err(Failure::silent(Exit::signalled(signal))),
     };
     report_grant(&grant, out);
@@ -123,23 +130,21 @@ pub(crate) fn report_grant(grant: &Grant, out: &Output) {
 }
 
 /// Waits for the locks, and queues again if the server has lost the request.
-async fn wait_for(
-    tenure: &Tenure,
+async fn wait_for<G>(
+    send: impl AsyncFn(Option<Duration>) -> Result<G, AcquireError>,
     names: &[LockName],
     options: &AcquireOptions,
     out: &Output,
-) -> Result<Grant, Failure> {
+) -> Result<G, Failure> {
     let (began, mut reported) = (Instant::now(), None);
     let wait_left = || match options.wait {
         WaitLimit::AtMost(wait) => Some(wait.saturating_sub(began.elapsed())),
-        _ => None,
+        WaitLimit::None => Some(Duration::ZERO),
+        WaitLimit::Unlimited => None,
     };
     loop {
-        let (mut request, wait) = (request(tenure, names, options), wait_left());
-        if let Some(wait) = wait {
-            request = request.wait(wait);
-        }
-        match request.acquire().await {
+        let wait = wait_left();
+        match send(wait).await {
             // Only this request uses the session, so nothing else is lost with it.
             Err(AcquireError::Other(Error::SessionEnded(
                 end @ (SessionEnd::Expired | SessionEnd::Unknown),
@@ -151,12 +156,17 @@ async fn wait_for(
                 tokio::time::sleep(NEW_SESSION_DELAY.min(wait_left().unwrap_or(Duration::MAX)))
                     .await;
             }
+            Err(AcquireError::TimedOut(held)) if options.wait == WaitLimit::None => {
+                return Err(
+                    options.conflict_or_silence(conflict_failure(names, &held, options), out)
+                );
+            }
             Err(error @ AcquireError::TimedOut(_)) => {
-                let failure = not_acquired(names, error, options.conflict);
+                let failure = not_acquired(names, error, options);
                 return Err(options.conflict_or_silence(failure, out));
             }
             settled => {
-                return settled.map_err(|error| not_acquired(names, error, options.conflict));
+                return settled.map_err(|error| not_acquired(names, error, options));
             }
         }
     }
@@ -177,7 +187,7 @@ fn describe_lost_request(names: &[LockName], end: &SessionEnd) -> String {
     format!("{}: {cause}; waiting at the end of the queue", messages::join_names(names))
 }
 
-/// Acquires the locks, all or none, for `ttl`; the user keeps them alive.
+/// Acquires all locks, or one with `--any`, for `ttl`; the user keeps them alive.
 pub(crate) async fn acquire_for_user(
     tenure: &Tenure,
     names: &[LockName],
@@ -186,25 +196,13 @@ pub(crate) async fn acquire_for_user(
     signals: &mut Signals,
     out: &Output,
 ) -> Result<ApiGrant, Failure> {
-    let wait = match options.wait {
-        WaitLimit::None => Some(Duration::ZERO),
-        WaitLimit::AtMost(wait) => Some(wait),
-        WaitLimit::Unlimited => None,
+    let send = async |wait| match options.mode.any {
+        true => tenure.raw().acquire_any(body(names, ttl, options), wait).await,
+        false => tenure.raw().acquire(body(names, ttl, options), wait).await,
     };
-    let attempt =
-        async {
-            let acquired = tenure.raw().acquire(body(names, ttl, options), wait).await;
-            acquired.map_err(|error| match error {
-                AcquireError::TimedOut(held) if options.wait == WaitLimit::None => options
-                    .conflict_or_silence(conflict_failure(names, &held, options.conflict), out),
-                timed_out @ AcquireError::TimedOut(_) => options
-                    .conflict_or_silence(not_acquired(names, timed_out, options.conflict), out),
-                other => not_acquired(names, other, options.conflict),
-            })
-        };
     tokio::select! {
-        acquired = attempt => acquired,
-        never = report_position(tenure, &names[0], &options.note, out) => match never {},
+        acquired = wait_for(send, names, options, out) => acquired,
+        never = report_wait(tenure, names, options.mode, &options.note, out) => match never {},
         signal = signals.next_fatal() => Err(Failure::silent(Exit::signalled(signal))),
     }
 }
@@ -220,7 +218,9 @@ fn body(names: &[LockName], ttl: Duration, options: &AcquireOptions) -> AcquireR
         under: grant_variables::outer_lease(),
         ..AcquireRequest::default()
     };
-    if let [one] = names {
+    if let [one] = names
+        && !options.mode.any
+    {
         return AcquireRequest { name: Some(one.clone()), mode, permits, weight, ..body };
     }
     let wanted = |name: &LockName| WantedOfMany { name: name.clone(), mode, permits, weight };
@@ -233,7 +233,10 @@ fn request<'a>(
     names: &[LockName],
     options: &AcquireOptions,
 ) -> tenure::Request<'a> {
-    let mut request = tenure.locks(names.iter().map(|name| wanted(name, options.mode)));
+    let mut request = match options.mode.any {
+        true => tenure.any_lock(names.iter().cloned()),
+        false => tenure.locks(names.iter().map(|name| wanted(name, options.mode))),
+    };
     if let Some(lease) = grant_variables::outer_lease() {
         request = request.under(lease);
     }
@@ -257,13 +260,18 @@ fn wanted(name: &LockName, mode: Mode) -> Wanted {
 }
 
 /// The lock is held by another client, and the request was not to wait.
-fn conflict_failure(names: &[LockName], held: &Held, conflict: Exit) -> Failure {
+fn conflict_failure(names: &[LockName], held: &Held, options: &AcquireOptions) -> Failure {
     let why = messages::describe_conflict(held);
     let first = held.blocked_by.first().unwrap_or(&names[0]);
     Failure::new(
-        conflict,
-        format!("{} not acquired: {why} ({})", messages::join_names(names), see_why(first)),
+        options.conflict,
+        format!("{}: {why} ({})", describe_missing(names, options.mode), see_why(first)),
     )
+}
+
+fn describe_missing(names: &[LockName], mode: Mode) -> String {
+    let all = messages::join_names(names);
+    if mode.any { format!("none of {all} acquired") } else { format!("{all} not acquired") }
 }
 
 fn see_why(name: &LockName) -> String {
@@ -271,26 +279,27 @@ fn see_why(name: &LockName) -> String {
 }
 
 /// Why the locks were not acquired, with the exit status.
-fn not_acquired(names: &[LockName], error: AcquireError, conflict: Exit) -> Failure {
-    let all = messages::join_names(names);
+fn not_acquired(names: &[LockName], error: AcquireError, options: &AcquireOptions) -> Failure {
+    let (all, conflict) = (messages::join_names(names), options.conflict);
+    let missing = describe_missing(names, options.mode);
     match error {
         AcquireError::TimedOut(held) => {
             let waited = output::format_duration(held.waited);
             let first = held.blocked_by.first().unwrap_or(&names[0]);
             let why = messages::describe_conflict(&held);
-            Failure::new(
-                conflict,
-                format!("{all} not acquired in {waited}: {why} ({})", see_why(first)),
-            )
+            Failure::new(conflict, format!("{missing} in {waited}: {why} ({})", see_why(first)))
         }
         AcquireError::Deadlock(cycle) => Failure::new(
             conflict,
-            format!("{all} not acquired: deadlock, {cycle} (release one of them and try again)"),
+            format!("{missing}: deadlock, {cycle} (release one of them and try again)"),
         ),
         AcquireError::AlreadyHeld { token } => Failure::new(
             conflict,
-            format!("{all} not acquired: this owner holds it already (token {token})"),
+            format!("{missing}: this owner holds it already (token {token})"),
         ),
+        AcquireError::CapacityMismatch { .. } if options.mode.any => Failure::usage(format!(
+            "one of {all} is in use as a semaphore (the members of a pool must be plain locks)"
+        )),
         AcquireError::CapacityMismatch { has } => Failure::usage(size_mismatch(&all, has)),
         AcquireError::Other(error) => Failure::from(error),
         other => Failure::new(Exit::NotUnderstood, other.to_string()),

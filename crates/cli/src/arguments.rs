@@ -56,7 +56,7 @@ pub(crate) struct Global {
 /// The locks of a command.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct Names {
-    /// The name of the lock. With several names, all locks are taken together
+    /// The name of the lock. With several names, all locks are taken together, or one of them with --any
     #[arg(required_unless_present = "named", value_name = "NAME", value_parser = lock_name, value_hint = LOCK_NAMES)]
     names: Vec<LockName>,
     /// The name of a lock, in place of NAME, if it may begin with a hyphen
@@ -98,6 +98,9 @@ pub(crate) struct Mode {
     /// Shared lock, held together with other shared holders
     #[arg(short, long, conflicts_with = "permits")]
     pub(crate) shared: bool,
+    /// Take any one of up to 32 named locks (a pool); TENURE_LOCK tells which
+    #[arg(long, conflicts_with_all = ["shared", "permits", "weight"])]
+    pub(crate) any: bool,
     /// Allow N holders at the same time (a semaphore)
     #[arg(long, value_name = "N", value_parser = permits)]
     pub(crate) permits: Option<Permits>,

@@ -103,6 +103,14 @@ impl Tenure {
         Request { inner: self.inner.locks(wanted) }
     }
 
+    /// A request for any one member of a pool; see [`crate::Tenure::any_lock`].
+    pub fn any_lock<N: IntoText<LockName>>(
+        &self,
+        names: impl IntoIterator<Item = N>,
+    ) -> Request<'_> {
+        Request { inner: self.inner.any_lock(names) }
+    }
+
     /// A new owner of locks; see [`crate::Tenure::owner`].
     pub fn owner(&self, label: &str) -> Owner {
         self.inner.owner(label)

@@ -55,6 +55,7 @@ pub(crate) mod logging;
 mod namespace;
 pub(crate) mod nesting;
 pub(crate) mod open_work;
+pub(crate) mod pool;
 mod problem;
 pub(crate) mod random;
 pub(crate) mod retry;

@@ -26,6 +26,7 @@
 //! | To | use |
 //! | --- | --- |
 //! | acquire and hold locks | [`Tenure::lock`], [`Request`], [`Grant`] |
+//! | take any free member of a pool | [`Tenure::any_lock`] |
 //! | stop work at a loss, a recall or a shutdown | [`Grant::stopped`], [`Tenure::close`] |
 //! | run a task once per hour, in one of many programs | [`Tenure::scheduled`], [`Tenure::once`] |
 //! | elect a leader | [`Tenure::election`] |

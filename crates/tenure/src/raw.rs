@@ -11,12 +11,12 @@ use tenure_api::{
 };
 use tenure_core::{Lease, LockName, Note, RequestId, Token};
 
-use crate::error::{AcquireError, Error, GrantError, Loss};
+use crate::error::{AcquireError, Error, GrantError, Loss, Refusal};
 use crate::internal::ClientHandle;
 use crate::internal::acquire::{self, Lifetime};
 use crate::internal::call::Call;
 use crate::internal::calls::{Check, Release, Renew};
-use crate::internal::{Denied, Failure};
+use crate::internal::{Denied, Failure, pool};
 use crate::text::{IntoText, lock_name};
 
 /// Leases without automatic renewal, for programs that store them outside of memory, such as a shell script between
@@ -54,6 +54,21 @@ impl<'a> Raw<'a> {
             })
             .await??
             .into_answer())
+    }
+
+    /// Like [`Raw::acquire`], for any one of the request's `locks`; see [`Tenure::any_lock`](crate::Tenure::any_lock).
+    /// The request needs a `ttl`, and the result has the `name` of the member.
+    pub async fn acquire_any(
+        &self,
+        request: AcquireRequest,
+        wait: Option<Duration>,
+    ) -> Result<Grant, AcquireError> {
+        let no_ttl = || Error::from(Refusal::field("ttl", "is needed for a pool"));
+        let lifetime = Lifetime::Raw(Some(request.ttl.ok_or_else(no_ttl)?.get()));
+        let granted = self.client.start(|client| {
+            client.work.clone().run_request(pool::acquire_any(client, request, lifetime, wait))
+        });
+        Ok(granted.await??.into_answer())
     }
 
     /// Extends a grant to `ttl` from now; `None`: by its present ttl. Never shortens it. Replaces the note, if there

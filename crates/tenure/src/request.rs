@@ -11,6 +11,7 @@ use crate::grant::{Grant, GrantOptions};
 use crate::internal::ClientHandle;
 use crate::internal::acquire::{Lifetime, acquire};
 use crate::internal::inline::InlineCall;
+use crate::internal::pool::acquire_any;
 use crate::internal::{Denied, Failure, nesting};
 use crate::owner::Owner;
 use crate::session::Session;
@@ -100,6 +101,8 @@ struct RequestParams {
     /// `None`: without limit.
     wait: Option<Duration>,
     at_most: Option<Duration>,
+    /// Whether one of the locks is enough.
+    is_pool: bool,
 }
 
 /// The result of [`Request::try_acquire`]. That a lock is held by others is a normal result, not an error.
@@ -140,9 +143,13 @@ impl<'a> Request<'a> {
                 return Err(Refusal::field("locks", "must name 1 to 256 locks"));
             }
             let body = AcquireRequest { locks: Some(locks), ..AcquireRequest::default() };
-            Ok(RequestParams { body, session: None, wait: None, at_most: None })
+            Ok(RequestParams { body, session: None, wait: None, at_most: None, is_pool: false })
         });
         Request { client, params }
+    }
+
+    pub(crate) fn for_pool(self) -> Self {
+        self.set(|params| params.is_pool = true)
     }
 
     fn with(mut self, change: impl FnOnce(&mut RequestParams) -> Result<(), Refusal>) -> Self {
@@ -261,7 +268,7 @@ impl<'a> Request<'a> {
     }
 
     fn start(self) -> Result<InlineCall<Result<Grant, Failure>>, Error> {
-        let (RequestParams { mut body, session, wait, at_most }, client) =
+        let (RequestParams { mut body, session, wait, at_most, is_pool }, client) =
             (self.params?, self.client.clone());
         let lifetime = match (&session, body.ttl) {
             (Some(_), Some(_)) => {
@@ -277,7 +284,7 @@ impl<'a> Request<'a> {
         }
         body.note = body.note.or_else(|| client.options.note.clone());
         let first = body.locks.iter().flatten().next().expect("a request has a lock").clone();
-        if body.locks.take_if(|locks| locks.len() == 1).is_some() {
+        if body.locks.take_if(|locks| locks.len() == 1 && !is_pool).is_some() {
             body.name = Some(first.name.clone());
             (body.mode, body.permits, body.weight) = (first.mode, first.permits, first.weight);
         }
@@ -287,14 +294,17 @@ impl<'a> Request<'a> {
         let began = Some(client.now());
         let options = GrantOptions { began, is_reentrant, at_most, session, outer, run: None };
         Ok(self.client.start_inline(|inner| {
-            let mut granted = acquire(inner, body, lifetime, wait);
+            let send = if is_pool { acquire_any } else { acquire };
+            let mut granted = send(inner, body, lifetime, wait);
             if let Some(session) = &options.session {
                 granted = Box::pin(session.work().clone().run_request(granted));
             }
             let work = client.work.clone();
-            work.run_request(
-                async move { Grant::keep(client, granted.await?, first.name, options) },
-            )
+            work.run_request(async move {
+                let granted = granted.await?;
+                let name = granted.answer.name.clone().filter(|_| is_pool).unwrap_or(first.name);
+                Grant::keep(client, granted, name, options)
+            })
         }))
     }
 }

@@ -91,6 +91,19 @@ impl Tenure {
         Request::new(&self.client, wanted.into_iter().map(Into::into))
     }
 
+    /// A request for any one of 1 to 32 locks, the members of a pool. [`Grant::name`] tells which one was acquired: the
+    /// first free one in the list, or else the first that becomes free. If none is, [`Held`](crate::Held) describes the
+    /// first member.
+    ///
+    /// The options `shared`, `weight`, `owner`, `reentrant` and `at_least` are refused. A wait for a pool is not checked
+    /// for deadlocks, and uses a session even if the grant gets its own [`ttl`](Request::ttl).
+    pub fn any_lock<N: IntoText<LockName>>(
+        &self,
+        names: impl IntoIterator<Item = N>,
+    ) -> Request<'_> {
+        Request::new(&self.client, names.into_iter().map(Wanted::exclusive)).for_pool()
+    }
+
     /// A new owner, such as one task that acquires several locks one after the other. Pass it to each request
     /// ([`Request::owner`]), so that a deadlock between owners is refused instead of waited for. Over a database, only
     /// deadlocks between owners of the same program or server are found. The label is for people.

@@ -21,13 +21,15 @@ const TIME_LIMIT_WITH_ALL: Duration = Duration::from_hours(3);
 
 /// Costly Rust tests, by the beginning of their names. `ci` runs one in [`TURNS`] of them. Each driver passes its
 /// conformance suite in every run.
-const TAKING_TURNS: [&str; 8] = [
+const TAKING_TURNS: [&str; 10] = [
+    "behavior::crowded_pools::",
     "behavior::everywhere::databases::",
     "cassandra::a_cluster_of_three",
     "cassandra::a_paused_server",
     "cassandra::acknowledged_writes",
     "cassandra::authentication",
     "databases::stress::",
+    "pool::crashes::",
     "portable::",
     "vet::",
 ];

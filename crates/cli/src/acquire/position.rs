@@ -5,8 +5,9 @@ use std::time::{Duration, Instant};
 
 use tenure::{Error, Tenure};
 use tenure_api::{Code, LockView, Waiter};
-use tenure_core::{LockName, Note, Owner};
+use tenure_core::{LockName, Note, Owner, Token};
 
+use crate::arguments::Mode;
 use crate::connection::report_wait_after;
 use crate::output::status_line::{self, StatusLine};
 use crate::output::{self, Output, messages};
@@ -16,11 +17,13 @@ const TERMINAL_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// In a log.
 const LOG_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
-/// Reports the holder of a lock and our position in its queue: on a terminal in a line that is updated in place,
-/// elsewhere in a new line whenever the position has changed. Never ends.
-pub(super) async fn report_position(
+/// Reports the holder of the first lock and our position in its queue: on a terminal in a line that is updated in place,
+/// elsewhere in a new line whenever the position has changed. Each member of a pool gets a new line whenever its holder
+/// has changed. Never ends.
+pub(super) async fn report_wait(
     tenure: &Tenure,
-    name: &LockName,
+    names: &[LockName],
+    mode: Mode,
     note: &Note,
     out: &Output,
 ) -> Infallible {
@@ -29,31 +32,46 @@ pub(super) async fn report_position(
     }
     let (began, interval_min) = (Instant::now(), report_wait_after(out));
     tokio::time::sleep(interval_min).await;
-    let line = status_line::is_supported().then(StatusLine::default);
-    let interval_max = if line.is_some() { TERMINAL_INTERVAL_MAX } else { LOG_INTERVAL_MAX };
-    let (mut request, mut reported) = (QueuedRequest { note, owner: None }, None);
+    let is_terminal = status_line::is_supported();
+    let interval_max = if is_terminal { TERMINAL_INTERVAL_MAX } else { LOG_INTERVAL_MAX };
+    let line = (is_terminal && !mode.any).then(StatusLine::default);
+    let names = if mode.any { names } else { &names[..1] };
+    let mut locks: Vec<_> =
+        names.iter().map(|name| (name, QueuedRequest { note, owner: None }, None)).collect();
     loop {
-        match tenure.why(name.clone()).await {
-            Ok(view) => {
-                let position = request.position(&view);
-                let text = messages::waiting_line(&view, position);
-                match &line {
-                    Some(line) => line.show(&format!("tenure: {text}")),
-                    None if reported == Some(position) => {}
-                    None => output::print_message(&text),
+        for (name, request, reported) in &mut locks {
+            let view = match tenure.why(name.clone()).await {
+                Ok(view) => view,
+                // This key may take the lock, but not see it.
+                Err(Error::Refused(refusal)) if refusal.code != Code::Limit => {
+                    return std::future::pending().await;
                 }
-                reported = Some(position);
+                // The position is only information: the request waits all the same.
+                Err(_) => continue,
+            };
+            let position = request.position(&view);
+            let progress = match mode.any {
+                true => Progress::Holder(view.holders.first().map(|first| first.holder.token)),
+                false => Progress::Position(position),
+            };
+            let text = messages::waiting_line(&view, position);
+            match &line {
+                Some(line) => line.show(&format!("tenure: {text}")),
+                None if *reported == Some(progress) => {}
+                None => output::print_message(&text),
             }
-            // This key may take the lock, but not see it.
-            Err(Error::Refused(refusal)) if refusal.code != Code::Limit => {
-                return std::future::pending().await;
-            }
-            // The position is only information: the request waits all the same.
-            Err(_) => {}
+            *reported = Some(progress);
         }
         // Many clients may wait for a long time, and none of them needs its position at once.
         tokio::time::sleep((began.elapsed() / 10).clamp(interval_min, interval_max)).await;
     }
+}
+
+/// What must change before another line is printed.
+#[derive(Clone, Copy, PartialEq)]
+enum Progress {
+    Position(Option<usize>),
+    Holder(Option<Token>),
 }
 
 /// Our request in the queue of a lock.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use tenure::Tenure;
+use tenure::{SESSION_TTL_DEFAULT, Tenure};
 use tenure_api::Grant as ApiGrant;
 use tenure_core::Note;
 
@@ -50,6 +50,11 @@ pub(crate) struct AcquireArgs {
 
 /// Takes it.
 pub(crate) fn run(arguments: AcquireArgs, global: &Global) -> Result<(), Failure> {
+    if arguments.mode.any && !arguments.export && !global.json {
+        return Err(Failure::usage(
+            "--any needs --export or --json, because a lease alone does not tell which lock was taken",
+        ));
+    }
     let options = AcquireOptions {
         mode: arguments.mode,
         wait: arguments.waiting.limit(),
@@ -59,7 +64,9 @@ pub(crate) fn run(arguments: AcquireArgs, global: &Global) -> Result<(), Failure
         ..AcquireOptions::default()
     };
     let names = arguments.names.all();
-    Connection::new(global)?.run(async |connection| {
+    // A wait for a pool uses a session, and the API key may allow no longer TTL than that of the lock.
+    let connection = Connection::new(global)?.session_ttl(arguments.ttl.min(SESSION_TTL_DEFAULT));
+    connection.session_note(options.note.clone()).run(async |connection| {
         let (ttl, out) = (arguments.ttl, connection.out());
         let act = async |tenure: &Tenure, signals: &mut Signals| {
             let grant =

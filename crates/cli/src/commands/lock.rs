@@ -34,7 +34,7 @@ const NO_SHELLS: [&str; 6] = ["nologin", "false", "true", "sync", "halt", "shutd
 #[derive(Args, Debug)]
 #[command(
     override_usage = "tenure lock NAME… [FLAGS] -- CMD [ARGS…]\n       tenure lock NAME… [FLAGS] -c 'SHELL LINE'",
-    after_help = "Examples:\n  tenure lock deploy -- ./deploy.sh production\n  tenure lock -n backup -- restic backup /srv\n  tenure lock -w 30s -E 0 report -- ./report\n  tenure lock --permits 4 render -- ./render frame-17\n  tenure lock accounts/1 accounts/2 -- ./transfer"
+    after_help = "Examples:\n  tenure lock deploy -- ./deploy.sh production\n  tenure lock -n backup -- restic backup /srv\n  tenure lock -w 30s -E 0 report -- ./report\n  tenure lock --permits 4 render -- ./render frame-17\n  tenure lock accounts/1 accounts/2 -- ./transfer\n  tenure lock --any staging/1 staging/2 -- ./test"
 )]
 pub(crate) struct LockArgs {
     #[command(flatten)]

@@ -40,6 +40,8 @@ mod outages;
 #[cfg(feature = "all-tests")]
 mod pages;
 #[cfg(feature = "all-tests")]
+mod pool;
+#[cfg(feature = "all-tests")]
 mod portable;
 #[cfg(feature = "all-tests")]
 mod publications;

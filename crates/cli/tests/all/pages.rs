@@ -538,7 +538,7 @@ fn prepare(home: &Path) {
 }
 
 /// Creates a database and returns its URL without `postgres://`.
-fn postgres() -> String {
+pub(crate) fn postgres() -> String {
     let database = POSTGRES.fresh_database().unwrap();
     format!("{}@127.0.0.1:{}/{database}", POSTGRES.login(), POSTGRES.port)
 }

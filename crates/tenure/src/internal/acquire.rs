@@ -29,6 +29,7 @@ pub(super) const NEW_IDS_MAX: u32 = 3;
 const WAIT_LEFT_MIN: Duration = Duration::from_millis(250);
 
 /// What a grant lasts as long as.
+#[derive(Clone)]
 pub(crate) enum Lifetime {
     /// The client's own session.
     DefaultSession,
@@ -157,7 +158,8 @@ impl Acquisition {
         let began = self.wait.map_or_else(|| client.now(), |_| self.began);
         let mut state = RetryState::new(began, self.wait, client.options.retry);
         let deadline = client.deadline(self.began, self.wait);
-        let outcome = client.until(deadline, self.send(body, session.as_deref(), &mut state)).await;
+        let outcome =
+            client.until(deadline, self.send(body, session.as_deref(), &pending, &mut state)).await;
         self.held = state.held.take().or(self.held.take());
         let answered_at = session.as_ref().map(|session| session.waiters.answered_at());
         let outcome = match (outcome, &self.held) {
@@ -174,14 +176,17 @@ impl Acquisition {
         &mut self,
         body: AcquireRequest,
         session: Option<&SessionState>,
+        pending: &PendingRequests,
         state: &mut RetryState,
     ) -> Outcome {
         let client = &self.client;
         let (answer, validity) = match session.zip(self.position.as_mut()) {
             // Boxed, so that other calls do not carry the memory of this future.
             Some((session, position)) => {
-                Box::pin(attempts::with_session_wait(client, session, position, body, state))
-                    .await?
+                Box::pin(attempts::with_session_wait(
+                    client, session, position, body, pending, state,
+                ))
+                .await?
             }
             None => attempts::with_held_request(client, body, state).await?,
         };

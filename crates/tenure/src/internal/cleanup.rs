@@ -182,6 +182,7 @@ impl Client {
 
 /// Requests that have no answer yet. If this is dropped, they are given up in the background, so that no late answer
 /// leaves a grant without an owner.
+#[derive(Clone)]
 pub(crate) struct PendingRequests {
     client: Arc<Client>,
     requests: Vec<AbandonedRequest>,

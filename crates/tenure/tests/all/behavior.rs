@@ -4,6 +4,7 @@ mod acquire;
 pub(crate) mod changes;
 pub(crate) mod messages;
 mod owners;
+mod pool;
 mod release;
 mod renewal;
 mod resources;
@@ -81,6 +82,25 @@ behaviors!(everywhere on embedded, server, server_over_a_store [sqlite, etcd, re
     messages::topics_can_be_added_and_removed_during_a_subscription,
     messages::a_slow_handler_delays_no_other_topic,
     messages::invalid_messages_and_topics_are_rejected,
+});
+
+behaviors!(pools on embedded, server, server_over_a_store: {
+    pool::only_the_first_free_member_is_taken,
+    pool::waiters_get_members_in_the_order_of_their_calls,
+    pool::a_surplus_grant_is_passed_on_without_a_delay,
+    pool::a_wait_that_ends_leaves_all_queues,
+    pool::a_wait_under_another_lock_is_no_deadlock,
+    pool::a_grant_gets_its_own_ttl_after_a_wait,
+});
+
+behaviors!(pools_at_a_server on server: {
+    pool::a_member_is_under_its_outer_lock_after_a_wait,
+    pool::a_try_outlasts_a_surplus_grant,
+    pool::options_without_a_meaning_are_rejected,
+});
+
+behaviors!(crowded_pools on server_over_a_store: {
+    pool::no_cancelled_request_returns_to_a_long_queue,
 });
 
 behaviors!(through_databases on [postgres, redis, redis_cluster, nats]: {

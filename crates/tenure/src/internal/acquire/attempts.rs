@@ -9,6 +9,7 @@ use tenure_runtime::Moment;
 use super::batches::Position;
 use super::lock_names;
 use crate::internal::calls::Acquire;
+use crate::internal::cleanup::PendingRequests;
 use crate::internal::lease::{SessionState, Validity};
 use crate::internal::retry::waiting::RetryState;
 use crate::internal::timeouts::HOLD_MAX;
@@ -45,6 +46,7 @@ pub(super) async fn with_session_wait(
     session: &SessionState,
     position: &mut Position,
     body: AcquireRequest,
+    pending: &PendingRequests,
     state: &mut RetryState,
 ) -> Outcome {
     let mut call = Acquire(AcquireRequest { session: None, ..body.clone() });
@@ -52,7 +54,11 @@ pub(super) async fn with_session_wait(
     let waiter = add_waiter(session, &call.0);
     while session.waiters.is_enabled() {
         shorten_wait(&mut call.0, state.wait_end(), client.now());
+        // If the caller leaves now, its cancellation can overtake the repeated request. A busy record in a database has
+        // forgotten the ID by then, and would queue the request anew. A second cancellation ends or prevents that.
+        let mut second_cancellation = state.was_queued.then(|| pending.clone());
         let (answer, sent) = position.send(session.handle, call.0.clone()).await;
+        second_cancellation.iter_mut().for_each(PendingRequests::settle);
         let failure = match client.remove_prefix::<Acquire>(answer) {
             Ok(answer) => return Ok(with_validity(answer, sent)),
             Err(failure) => failure,

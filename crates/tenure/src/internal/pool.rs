@@ -1,0 +1,241 @@
+//! Acquires any one of several locks, the *members* of a pool. The server knows nothing of pools.
+//!
+//! The members are first tried one after the other, so that a call takes only one of several free members. If all are
+//! held, the call joins each queue, keeps the first grant, and cancels the other requests. One of those may have been
+//! granted meanwhile, and its cancellation passes this *surplus* grant on.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{BoxFuture, select_all};
+use tenure_api::{AcquireRequest, Code, Mode, Seconds, Wanted};
+use tenure_core::{LockName, Owner};
+use tenure_runtime::Moment;
+
+use super::acquire::{Granted, Lifetime, acquire, take_over};
+use super::calls::GetInfo;
+use super::retry::Backoff;
+use super::retry::rule::RetryRule;
+use super::{Client, Denied, Failure};
+use crate::error::{Held, Refusal};
+
+/// Each waiting call has a request in the queue of every member.
+const MEMBERS_MAX: usize = 32;
+/// The first word of the owners of waiting requests.
+const OWNER_LABEL: &str = "pool";
+/// How often a call that does not wait tries again because of a surplus grant, whose client may have crashed.
+const SURPLUS_RETRIES_MAX: u32 = 5;
+const NO_WAIT: Option<Duration> = Some(Duration::ZERO);
+
+type Acquiring = BoxFuture<'static, Result<Granted, Failure>>;
+
+/// Like [`acquire`], for one of the `locks` of `body`. The answer has its `name`.
+pub(crate) fn acquire_any(
+    client: Arc<Client>,
+    mut body: AcquireRequest,
+    lifetime: Lifetime,
+    wait: Option<Duration>,
+) -> Acquiring {
+    let members = match members_of(&body) {
+        Ok(members) => members,
+        Err(refusal) => return Box::pin(async { Err(Failure::Refused(refusal)) }),
+    };
+    body.locks = None;
+    if let [only] = &members[..] {
+        body.name = Some(only.clone());
+        return acquire(client, body, lifetime, wait);
+    }
+    let call = PoolCall { began: client.now(), client, members, body, lifetime, wait };
+    if wait == NO_WAIT {
+        return Box::pin(call.run_without_waiting());
+    }
+    // Outside of the future, so that the order in the queues is that of the calls.
+    let requests = call.waiting_requests();
+    Box::pin(call.run(requests))
+}
+
+struct PoolCall {
+    client: Arc<Client>,
+    members: Vec<LockName>,
+    /// It names no lock.
+    body: AcquireRequest,
+    lifetime: Lifetime,
+    began: Moment,
+    wait: Option<Duration>,
+}
+
+impl PoolCall {
+    async fn run(self, requests: Vec<Acquiring>) -> Result<Granted, Failure> {
+        let deadline = self.client.deadline(self.began, self.wait);
+        match self.client.until(deadline, self.try_members()).await {
+            Some(Ok(Ok(granted))) => return Ok(granted),
+            // Waiting requests outlast an outage for as long as the caller allows.
+            Some(Err(failure)) if failure.is_worth_waiting(self.wait) => {}
+            Some(Ok(Err(_)) | Err(Failure::Abandoned { .. })) | None => {}
+            Some(Err(failure)) => return Err(failure),
+        }
+        let granted = self.wait_for_first(requests).await?;
+        self.apply_deferred_options(granted).await
+    }
+
+    async fn run_without_waiting(self) -> Result<Granted, Failure> {
+        let mut backoff = Backoff::default();
+        loop {
+            let mut refusals = match self.try_members().await? {
+                Ok(granted) => return Ok(granted),
+                Err(refusals) => refusals,
+            };
+            if !has_surplus(&refusals) || backoff.failures() >= SURPLUS_RETRIES_MAX {
+                let held = Held { blocked_by: self.members, ..refusals.swap_remove(0) };
+                return Err(Denied::Held(held).into());
+            }
+            self.client.back_off(&mut backoff, Duration::ZERO).await;
+        }
+    }
+
+    /// Takes the first free member, or returns why each is not free. Stops early at the end of a wait.
+    async fn try_members(&self) -> Result<Result<Granted, Vec<Held>>, Failure> {
+        self.check_key().await?;
+        let is_over =
+            |wait: Duration| !wait.is_zero() && self.client.now().since(self.began) > wait;
+        let mut refusals = Vec::new();
+        for name in &self.members {
+            let body = AcquireRequest { name: Some(name.clone()), ..self.body.clone() };
+            match acquire(self.client.clone(), body, self.lifetime.clone(), NO_WAIT).await {
+                Ok(granted) => return Ok(Ok(granted)),
+                Err(failure) => refusals.push(into_held(failure)?),
+            }
+            if self.wait.is_some_and(is_over) {
+                break;
+            }
+        }
+        Ok(Err(refusals))
+    }
+
+    /// Without this, a member that the API key may not use would fail a call only while those before it are held.
+    async fn check_key(&self) -> Result<(), Failure> {
+        let info = self.client.retry(&GetInfo(), RetryRule::DuringOutage).await;
+        let prefixes = info.map_err(Failure::of_repeatable)?.key.prefixes;
+        for name in &self.members {
+            let name = self.client.namespace.full(name).map_err(Failure::Refused)?;
+            if !prefixes.is_empty() && !prefixes.iter().any(|it| it.covers(name.as_str())) {
+                let detail = format!("the API key may not use `{name}`, a member of the pool");
+                return Err(Failure::Refused(Refusal::new(Code::Forbidden, detail)));
+            }
+        }
+        Ok(())
+    }
+
+    /// A request for each member, which is sent when it is polled.
+    ///
+    /// The search for deadlocks assumes that an owner needs all that it waits for, and all that is requested under its
+    /// locks. So each request has an owner of its own, and no `under`. They are always in a session: with their own
+    /// TTL, a program that crashes could leave several members held for hours.
+    fn waiting_requests(&self) -> Vec<Acquiring> {
+        let call = self.client.names.owner(OWNER_LABEL);
+        let lifetime = match &self.lifetime {
+            Lifetime::Session(session) => Lifetime::Session(session.clone()),
+            _ => Lifetime::DefaultSession,
+        };
+        let request = |(index, name): (usize, &LockName)| {
+            let owner = Owner::new(format!("{call}-{index}")).expect("it is short and plain");
+            let (name, owner) = (Some(name.clone()), Some(owner));
+            let body = AcquireRequest { name, owner, under: None, ttl: None, ..self.body.clone() };
+            acquire(self.client.clone(), body, lifetime.clone(), self.wait)
+        };
+        self.members.iter().enumerate().map(request).collect()
+    }
+
+    /// Returns the first grant, and cancels the other requests by dropping them.
+    async fn wait_for_first(&self, requests: Vec<Acquiring>) -> Result<Granted, Failure> {
+        let numbered =
+            |(index, request): (usize, Acquiring)| Box::pin(async move { (index, request.await) });
+        let mut open: Vec<_> = requests.into_iter().enumerate().map(numbered).collect();
+        let mut of_first = Held::default();
+        while !open.is_empty() {
+            let ((index, result), _, others) = select_all(open).await;
+            let held = match result {
+                Ok(granted) => return Ok(granted),
+                Err(failure) => into_held(failure)?,
+            };
+            if index == 0 {
+                of_first = held;
+            }
+            open = others;
+        }
+        let waited = self.client.now().since(self.began).max(self.wait.unwrap_or_default());
+        Err(Denied::TimedOut(Held { blocked_by: self.members.clone(), waited, ..of_first }).into())
+    }
+
+    /// Gives a grant the TTL or the outer lock that its waiting request has left out. A failure releases the grant.
+    async fn apply_deferred_options(self, mut granted: Granted) -> Result<Granted, Failure> {
+        let PoolCall { client, mut body, lifetime, .. } = self;
+        let answer = &granted.answer;
+        let (Some(name), Some(lease), Some(session)) =
+            (answer.name.clone(), answer.lease, granted.session.clone())
+        else {
+            return Err(Failure::NotUnderstood("a grant without its lock or lease".into()));
+        };
+        let completed = match lifetime {
+            Lifetime::Ttl(_) | Lifetime::Raw(_) => {
+                take_over(client, vec![name], lease, Lifetime::Raw(body.ttl.map(Seconds::get)))
+            }
+            // A repeated request returns the same grant, and may add `under`.
+            _ if body.under.is_some() => {
+                (body.name, body.owner) = (Some(name), Some(answer.owner.clone()));
+                body.request_id = Some(answer.request_id.clone());
+                acquire(client, body, Lifetime::Session(session), NO_WAIT)
+            }
+            _ => return Ok(granted),
+        };
+        completed.await.inspect(|_| granted.pending.settle())
+    }
+}
+
+/// The members, if the request makes sense for a pool.
+fn members_of(body: &AcquireRequest) -> Result<Vec<LockName>, Refusal> {
+    let locks = body.locks.as_deref().unwrap_or_default();
+    let any = |has: fn(&Wanted) -> bool| locks.iter().any(has);
+    let unsupported = [
+        ("name", body.name.is_some()),
+        ("shared", body.mode == Some(Mode::Shared) || any(|it| it.mode == Some(Mode::Shared))),
+        ("permits", body.permits.is_some() || any(|it| it.permits.is_some())),
+        ("weight", body.weight.is_some() || any(|it| it.weight.is_some())),
+        ("owner", body.owner.is_some()),
+        ("session", body.session.is_some()),
+        ("request_id", body.request_id.is_some()),
+        // It would also delay a member whose surplus grant is cancelled.
+        ("at_least", body.at_least.is_some()),
+    ];
+    if let Some((field, _)) = unsupported.iter().find(|(_, is_given)| *is_given) {
+        return Err(Refusal::field(field, "cannot be used for a pool"));
+    }
+    if !(1..=MEMBERS_MAX).contains(&locks.len()) {
+        let detail = format!("a pool has 1 to {MEMBERS_MAX} members, not {}", locks.len());
+        return Err(Refusal::new(Code::BadRequest, detail));
+    }
+    let mut seen = BTreeSet::new();
+    if let Some(twice) = locks.iter().find(|lock| !seen.insert(&lock.name)) {
+        let detail = format!("`{}` is in the pool twice: name each member once", twice.name);
+        return Err(Refusal::new(Code::BadRequest, detail));
+    }
+    Ok(locks.iter().map(|lock| lock.name.clone()).collect())
+}
+
+fn into_held(failure: Failure) -> Result<Held, Failure> {
+    match failure.denial() {
+        Some(Denied::Held(held) | Denied::TimedOut(held)) => Ok(held.clone()),
+        _ => Err(failure),
+    }
+}
+
+/// Whether one call holds two of the members, and so is about to give one back.
+fn has_surplus(refusals: &[Held]) -> bool {
+    let owners = refusals.iter().flat_map(|held| &held.holders).map(|it| it.owner.as_str());
+    let mut calls = owners.filter_map(|owner| {
+        Some(owner.strip_prefix(OWNER_LABEL)?.strip_prefix('-')?.split_once('-')?.0)
+    });
+    let mut seen = BTreeSet::new();
+    calls.any(|call| !seen.insert(call))
+}
