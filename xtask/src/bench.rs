@@ -38,7 +38,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
             count_allocations(root)?;
             (&[], &[Tool::Program("perf", "linux-perf")])
         }
-        Some("--idle") => (&["postgres"], &[]),
+        Some("--idle" | "--pool") => (&["postgres"], &[]),
         Some(other) => return Err(format!("unknown benchmark `{other}`")),
     };
     tools::provide(tools)?;

@@ -19,6 +19,7 @@ mod library;
 mod markdown;
 pub mod page;
 mod peers;
+pub mod pool;
 pub mod restarts;
 mod servers;
 mod setting;
