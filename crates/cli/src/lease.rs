@@ -14,6 +14,9 @@ use crate::grant_variables::{LEASE, LOCK, TOKENS, variable};
 /// Most bytes read for a lease.
 const LEASE_BYTES_MAX: u64 = 256;
 
+/// For a user who has no lease, such as after the crash of a runner.
+const BREAK_ADVICE: &str = "without the lease, an operator can free the lock: tenure break";
+
 /// The lease on the command line.
 #[derive(Args, Debug, Clone)]
 pub(crate) struct LeaseArgument {
@@ -60,9 +63,17 @@ impl LeaseArgument {
             Some("-") => read_from_stdin()?,
             Some(text) => text.to_owned(),
             None => variable(LEASE).ok_or_else(|| {
-                Failure::usage("TENURE_LEASE is not set (set it to the output of tenure acquire NAME, or give --lease -)")
+                Failure::usage(format!(
+                    "{LEASE} is not set (set it to the lease that tenure acquire has printed, or give --lease -; \
+                     {BREAK_ADVICE})"
+                ))
             })?,
         };
+        if text.trim().is_empty() {
+            return Err(Failure::usage(format!(
+                "the lease is empty (tenure acquire has failed, or its output was overwritten; {BREAK_ADVICE})"
+            )));
+        }
         let wrong = |_| {
             Failure::usage(
                 "invalid lease: it has 32 letters and digits, as printed by tenure acquire",
@@ -88,7 +99,7 @@ fn check_lock_name(name: &LockName) -> Result<(), Failure> {
     }
     let theirs = crate::output::messages::join_names(tokens.keys());
     Err(Failure::usage(format!(
-        "{LEASE} is the lease of {theirs}, not of {name} (give the right one: --lease -)"
+        "{LEASE} is the lease of {theirs}, not of {name} (give the right one: --lease -; {BREAK_ADVICE})"
     )))
 }
 

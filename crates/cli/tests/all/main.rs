@@ -46,6 +46,8 @@ mod portable;
 #[cfg(feature = "all-tests")]
 mod publications;
 #[cfg(feature = "all-tests")]
+mod recipes;
+#[cfg(feature = "all-tests")]
 mod redis_port;
 #[cfg(feature = "all-tests")]
 mod resources;

@@ -611,22 +611,6 @@ fn scheduled_jobs_work_as_printed() {
 }
 
 #[test]
-fn deploys_run_as_printed_and_not_during_a_freeze() {
-    let examples = examples::of_page("use/deploy-lock.md");
-    let (thaw, until_freeze) = examples.split_last().unwrap();
-    let mut page = Walkthrough::new();
-    page.command("tenure serve", "");
-    page.follow_all(until_freeze, &[]);
-    for deploy in examples.iter().filter(|one| one.text.contains("./deploy.sh")) {
-        let script = deploy.text.replace("--wait 30m", "--wait 0");
-        let (status, output) = page.run_in_shell(&format!("(set -e\n{script}) </dev/null 2>&1"));
-        assert!(status == "1" && !output.contains("running"), "{script}{output}");
-    }
-    page.follow_all(std::slice::from_ref(thaw), &[]);
-    page.command("tenure lock --wait 0 deploy/production -- true", "");
-}
-
-#[test]
 fn the_command_line_works_as_printed() {
     let mut page = Walkthrough::new();
     page.command("tenure serve", "");
@@ -705,6 +689,9 @@ fn a_cluster_is_operated_as_printed() {
     let (failed, restarted) = (at("cluster add 3"), at("TENURE_PEERS"));
     let (backup, recovered) = (at("cluster backup"), at("tenure.last"));
     let mut page = Walkthrough::new();
+    for created_by_page in ["key", "peer-secret"] {
+        std::fs::remove_file(page.home.path().join("etc/tenure").join(created_by_page)).unwrap();
+    }
     let start_all = |page: &mut Walkthrough| {
         page.follow_all(&examples[restarted..=restarted], &[]);
         page.dialogue(&examples[at("$ tenure cluster status")].text.replace("0.7:", "0.8:"));

@@ -1,0 +1,229 @@
+//! Runs the recipes of the manual as printed, and twice. Only paths and times are replaced.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::examples;
+use crate::server::{Process, Server, run};
+
+/// Recipes use the key in this file if there is one, and otherwise the operator's.
+const PIPELINE_KEY: &str = "ci.key";
+
+/// The blocks of the page for CI. A new block does not fit in until it gets a test.
+fn ci_recipes() -> [String; 13] {
+    let blocks = examples::of_page("use/deploy-lock.md").into_iter().map(|block| block.text);
+    Vec::from_iter(blocks).try_into().unwrap()
+}
+
+/// The first block of a page that has this text.
+fn recipe(page: &str, text: &str) -> String {
+    examples::of_page(page).into_iter().find(|block| block.text.contains(text)).unwrap().text
+}
+
+fn ci_recipe(text: &str) -> String {
+    ci_recipes().into_iter().find(|block| block.contains(text)).unwrap()
+}
+
+/// A runner or another machine, whose files are in one directory.
+struct Machine<'a> {
+    server: &'a Server,
+    root: PathBuf,
+}
+
+impl<'a> Machine<'a> {
+    fn new(server: &'a Server, name: &str) -> Self {
+        let root = server.file(name);
+        fs::create_dir_all(root.join("var/lib")).unwrap();
+        for script in ["deploy.sh", "test.sh", "reboot.sh"].map(|name| root.join(name)) {
+            fs::write(&script, "#!/bin/sh\necho running $TENURE_LOCK\n").unwrap();
+            fs::set_permissions(script, PermissionsExt::from_mode(0o755)).unwrap();
+        }
+        Machine { server, root }
+    }
+
+    fn shell(&self, recipe: &str) -> Command {
+        let below_root = |text: String, path| text.replace(path, &format!("$HOME{path}"));
+        let recipe =
+            ["/var/lib", "/etc/tenure", "/backup"].into_iter().fold(recipe.to_owned(), below_root);
+        let mut shell = self.server.program("sh");
+        shell.args(["-c", &recipe]).current_dir(&self.root).env("HOME", &self.root);
+        shell.env("CI_PIPELINE_ID", "7").env("CI_JOB_URL", "job 7");
+        let key = Some(self.server.file(PIPELINE_KEY)).filter(|file| file.exists());
+        shell.envs(key.map(|file| ("TENURE_API_KEY_FILE", file)));
+        shell
+    }
+
+    /// Returns the last line of the output.
+    fn run(&self, recipe: &str) -> String {
+        let done = run(&mut self.shell(recipe));
+        assert_eq!(done.code, 0, "{recipe}{}", done.stderr);
+        done.stdout.lines().last().unwrap_or_default().to_owned()
+    }
+
+    /// The second run must change no file.
+    fn run_twice(&self, recipe: &str) -> String {
+        self.run(recipe);
+        let before = files(&self.root);
+        let line = self.run(recipe);
+        assert!(files(&self.root) == before, "the second run has changed a file:\n{recipe}");
+        line
+    }
+
+    fn assert_gives_up(&self, recipe: &str) {
+        let done = run(&mut self.shell(&recipe.replace("--wait 30m", "--wait 0")));
+        assert_eq!((done.code, done.stdout.as_str()), (1, ""), "{recipe}{}", done.stderr);
+    }
+}
+
+fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    match fs::read_dir(path) {
+        Ok(entries) => entries.flat_map(|entry| files(&entry.unwrap().path())).collect(),
+        Err(_) => BTreeMap::from([(path.to_owned(), fs::read(path).unwrap())]),
+    }
+}
+
+fn holders(server: &Server, name: &str) -> usize {
+    server.json(&["why", name])["holders"].as_array().unwrap().len()
+}
+
+/// A server whose clients use the key that the page creates.
+fn server_for_pipelines() -> Server {
+    let server = Server::start();
+    let (operator, add_key) = (Machine::new(&server, "operator"), ci_recipe("keys add"));
+    let key = operator.run(&add_key);
+    assert_ne!(run(&mut operator.shell(&add_key)).code, 0);
+    fs::write(server.file(PIPELINE_KEY), key).unwrap();
+    server
+}
+
+#[test]
+fn deploys_take_turns_and_wait_during_a_freeze() {
+    let [_, deploy, begin, end, freeze, thaw, ..] = ci_recipes();
+    let server = server_for_pipelines();
+    let [one, other] = ["one", "other"].map(|name| Machine::new(&server, name));
+    // The second time, the file has a lease that has ended.
+    for (take, release) in [(&begin, &end), (&freeze, &thaw)].repeat(2) {
+        one.run_twice(take);
+        other.assert_gives_up(&deploy);
+        other.assert_gives_up(&begin);
+        one.run_twice(release);
+        assert_eq!(other.run_twice(&deploy), "running deploy/production");
+    }
+}
+
+#[test]
+fn repeated_freeze_or_pause_is_extended_and_can_be_ended() {
+    let server = Server::start();
+    let machine = Machine::new(&server, "laptop");
+    for (page, name, file) in [
+        ("use/deploy-lock.md", "deploy/production", "freeze.lease"),
+        ("use/jobs.md", "nightly/report", "pause.lease"),
+    ] {
+        let take = recipe(page, "--ttl 3d");
+        machine.run(&take.replace("3d", "1h"));
+        machine.run_twice(&take);
+        assert!(server.json(&["why", name])["holders"][0]["expires_in"].as_f64() > Some(3600.0));
+        machine.run_twice(&recipe(page, &format!("release {name} --lease - < {file}")));
+        assert_eq!(holders(&server, name), 0);
+    }
+}
+
+#[test]
+fn pipelines_keep_their_own_environments() {
+    let [test, step, end] =
+        ["lock --any", "acquire --any", "release \"$TENURE_LOCK"].map(ci_recipe);
+    let server = server_for_pipelines();
+    let [runners @ .., late] = ["1", "2", "3", "late"].map(|name| Machine::new(&server, name));
+    for (number, runner) in (1..).zip(&runners) {
+        assert_eq!(runner.run_twice(&test), format!("running staging/{number}"));
+        assert_eq!(runner.run_twice(&step), format!("running staging/{number}"));
+    }
+    late.assert_gives_up(&test);
+    late.assert_gives_up(&step);
+    late.run_twice(&end);
+    runners[1].run_twice(&end);
+    assert_eq!(late.run_twice(&step), "running staging/2");
+}
+
+#[test]
+fn stuck_lock_is_broken_only_once() {
+    let [_, _, begin, .., look, free, _, _] = ci_recipes();
+    let server = Server::start();
+    let [dead, next] = ["dead", "next"].map(|name| Machine::new(&server, name));
+    dead.run(&begin);
+    for attempt in ["tenure release deploy/production", "tenure release --lease - < /dev/null"] {
+        let done = run(&mut next.shell(attempt));
+        assert!(done.code == 64 && done.stderr.contains("tenure break"), "{}", done.stderr);
+    }
+    next.run_twice(&look);
+    next.run(&free);
+    next.run(&begin);
+    assert_ne!(run(&mut next.shell(&free)).code, 0);
+    assert_eq!(holders(&server, "deploy/production"), 1);
+}
+
+#[test]
+fn at_most_two_machines_reboot() {
+    let [.., reboot, after_boot] = ci_recipes();
+    let server = Server::start();
+    let [first, second, third] = ["1", "2", "3"].map(|name| Machine::new(&server, name));
+    assert_eq!([first.run_twice(&reboot), second.run_twice(&reboot)], ["running"; 2]);
+    let mut waiting = Process::start(&mut third.shell(&reboot));
+    server.await_waiters("reboot", 1);
+    assert_eq!(waiting.try_line(), None);
+    first.run_twice(&after_boot);
+    assert!(waiting.end().stdout.ends_with("running\n"));
+    assert_eq!(holders(&server, "reboot"), 2);
+    server.stdout_of(&["break", "reboot", "--any", "--reason", "test"]);
+    assert_eq!(run(&mut second.shell(&reboot)).code, 75, "it has no permit");
+    second.run_twice(&after_boot);
+    assert_eq!(second.run(&reboot), "running");
+}
+
+/// Of each block, this runs the lines that write files. `pages` runs them together with the servers.
+#[test]
+fn secrets_outlast_a_second_run() {
+    let server = Server::start();
+    let machine = Machine::new(&server, "node");
+    let run_twice = |page, text| {
+        let block = recipe(page, text);
+        let needs_server = |line: &str| line.starts_with("tenure ") || line.contains("systemctl");
+        let lines = block.lines().filter(|line| !needs_server(line));
+        machine.run_twice(&Vec::from_iter(lines).join("\n"));
+    };
+    for page in ["learn/choosing.md", "operate/databases.md", "operate/cluster.md"] {
+        run_twice(page, "openssl rand");
+    }
+    let secret = |name| fs::read(machine.root.join("etc/tenure").join(name)).unwrap();
+    let secrets = || ["peer-secret", "accepted-secret"].map(secret);
+    for _ in 0..2 {
+        run_twice("operate/cluster.md", "> /etc/tenure/accepted-secret");
+        let [old, new] = secrets();
+        assert_ne!(old, new);
+        run_twice("operate/cluster.md", "cmp -s");
+        assert_eq!(secrets(), [new.clone(), old]);
+        run_twice("operate/cluster.md", "cp /etc/tenure/peer-secret");
+        assert_eq!(secrets(), [new.clone(), new]);
+    }
+}
+
+/// Another restore would issue the tokens of the same epoch again.
+#[test]
+fn repeated_restore_changes_nothing() {
+    let server = Server::start();
+    let machine = Machine::new(&server, "node");
+    machine.run("mkdir /var/lib/tenure; touch /var/lib/tenure/damaged");
+    machine.run(&recipe("operate/cluster.md", "cluster backup"));
+    for aside in ["tenure.old", "tenure.last"] {
+        let block = recipe("operate/cluster.md", aside);
+        let restore =
+            Vec::from_iter(block.lines().filter(|it| !it.contains("systemctl"))).join("\n");
+        machine.run(&restore);
+        let before = files(&machine.root);
+        assert_ne!(run(&mut machine.shell(&restore)).code, 0);
+        assert!(files(&machine.root) == before, "{restore}");
+    }
+}
