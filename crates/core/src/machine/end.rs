@@ -209,6 +209,15 @@ impl Machine {
         let token =
             ticket.parts.as_slice().first().map(|part| part.token).filter(|_| ticket.is_granted());
         if let Some(cold) = &ticket.cold {
+            // A record keeps the request numbers of few sessions, and may have dropped this one while the ticket lasted.
+            if let (Mode::SingleRecord, Some(text)) = (self.mode, &cold.request)
+                && cold
+                    .requests
+                    .iter()
+                    .any(|key| self.state.requests.get(key).is_some_and(|it| it.numbered))
+            {
+                self.mark_number_used(Self::number_of(ticket.session(), text));
+            }
             for request in &cold.requests {
                 self.state.requests.end(*request, ended, token, self.state.now, &ticket.key);
             }

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use futures::future::BoxFuture;
 use tenure_core::{
-    Acquire, Answer, Break, Claim, Command, Convert, Life, NameScope, Reason, Refusal, Settled,
-    Want,
+    Acquire, Answer, Break, Cancel, Claim, Command, Convert, Life, NameScope, Reason, Refusal,
+    Settled, Want,
 };
 use tenure_database::{Event, Scope};
 use tenure_runtime::{Moment, Runtime, TokioRuntime};
@@ -302,4 +302,27 @@ async fn client_that_moved_to_another_coordinator_keeps_its_lock() {
     tokio::time::sleep(3 * tenure_core::limits::WAITER_GRACE).await;
     let view = other.lock(&name("a")).await.expect("is read");
     assert_eq!(view.holders[0].holder.token, next.token());
+}
+
+#[tokio::test(start_paused = true)]
+async fn late_copy_of_a_cancelled_request_does_not_join_a_long_queue() {
+    let store = store();
+    let (one, other) =
+        (coordinator(&store, Scope::All).await, coordinator(&store, Scope::All).await);
+    take(&one, lasting("a", LONG)).await;
+    let asked = |session| named(in_session(lasting("a", LONG), session), "seq-0000000001");
+    let mut waiting = Vec::new();
+    for _ in 0..20 {
+        let session = open(&one, LONG).await;
+        waiting.push((session, queue(&one, asked(session)).await));
+    }
+    let (session, (queued, _outcome)) = waiting.remove(0);
+    let cancel = Cancel {
+        caller: caller(),
+        names: vec![name("a")],
+        session: Some(session),
+        request: queued.request,
+    };
+    other.submit(Command::Cancel(cancel.into())).await.unwrap();
+    assert!(matches!(refused(&one, asked(session)).await, Refusal::RequestFinished { .. }));
 }
