@@ -192,6 +192,7 @@ impl LockEntry {
         let listener = |(ticket, waiter): (&TicketId, &Waiter)| Listener {
             ticket: *ticket,
             asked: waiter.request.clone(),
+            session_end: None,
             is_over: waiter.until.since(now) <= waiter.timeout_tolerance(),
         };
         state.waiters.iter().map(listener).collect()

@@ -24,6 +24,8 @@ pub(crate) struct Listener {
     pub(crate) asked: Option<Arc<Acquire>>,
     /// Whether its wait is over. Another coordinator may have ended it a moment before.
     pub(crate) is_over: bool,
+    /// How its session has ended, if another coordinator has removed its ticket.
+    pub(crate) session_end: Option<SessionEnd>,
 }
 
 /// Whether a queue position lives by its client's connection instead of a session. `None` stands for an upgrade.
@@ -220,6 +222,9 @@ fn refusal_for(machine: &Machine, listener: &Listener, results: &[(TicketId, Set
     let refusal = results.iter().find(|(ticket, _)| *ticket == listener.ticket);
     if let Some((_, Settled::Refused(refusal))) = refusal {
         return Settled::Refused(refusal.clone());
+    }
+    if let Some(end) = &listener.session_end {
+        return Settled::Refused(Box::new(Refusal::SessionEnded(end.clone())));
     }
     let over = || Refusal::RequestFinished { ended: Ended::Over, token: None, force: None };
     let refusal = match &listener.asked {

@@ -1,6 +1,6 @@
 //! Collects what a batch must apply to a record besides the commands.
 
-use tenure_core::{Command, Deadline, RecordState, SubmitError, TicketId, Usage};
+use tenure_core::{Acquire, Command, Deadline, Life, RecordState, SubmitError, TicketId, Usage};
 
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
@@ -34,7 +34,14 @@ impl Locks {
                 SessionStatus::Ended(validity, end) => ended_sessions.push((validity, end)),
             }
         }
-        let listeners = entry.listeners(self.context.now());
+        let mut listeners = entry.listeners(self.context.now());
+        for listener in listeners.iter_mut().filter(|it| !state.has_id(it.ticket)) {
+            if let Some(Acquire { life: Life::Session(handle), .. }) = listener.asked.as_deref()
+                && let SessionStatus::Ended(_, end) = self.sessions.status(flows, handle.id).await?
+            {
+                listener.session_end = Some(end);
+            }
+        }
         let mut due = self.due(entry);
         let overdue_waiters = if self.context.was_unreachable_recently() {
             extract_grace_deadlines(&mut due)
