@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::id::LeaseKey;
 use crate::purpose::{Place, Purpose, RunEnd};
 use crate::sections::{Sections, sections};
 use crate::time::WallTime;
@@ -34,6 +35,9 @@ sections! {
         12 => is_of_once: bool,
         /// After a release, the lock stays unavailable until this date. Unlike other delays, it counts time without a server.
         13 => opens_at: Option<WallTime>,
+        /// In a database, the grant that the request [runs under](crate::Acquire::under). That grant is usually in another
+        /// record, and may have ended. Records of every format version store this attribute.
+        14 => outer_lease: Option<LeaseKey>,
     }
 }
 
@@ -56,8 +60,18 @@ impl Attributes {
         *self == Attributes::default()
     }
 
-    /// What changes and history entries keep.
+    /// Those that a format version without sections stores.
+    pub(crate) fn without_sections(&self) -> Self {
+        Attributes { outer_lease: self.outer_lease, ..Attributes::default() }
+    }
+
+    /// What history entries keep.
     pub(crate) fn for_history(&self) -> Option<Self> {
+        Attributes { outer_lease: None, ..self.clone() }.for_changes()
+    }
+
+    /// What changes keep.
+    pub(crate) fn for_changes(&self) -> Option<Self> {
         Some(Attributes {
             redis_value: None,
             redis_details: None,

@@ -114,10 +114,10 @@ pub use long_timer::shorten_long_timers;
 pub use machine::Machine;
 pub use machine::capacity::TableUsage;
 pub use machine::record::{
-    Deadline, KnownRecords, Participant, RecordHead, RecordState, RecordTicket, TicketGroup,
-    cycle_in_records,
+    Deadline, KnownRecords, Participant, RecordCycle, RecordHead, RecordState, RecordTicket,
+    TicketGroup, cycle_in_records,
 };
-pub use machine::single_record::{AttachedSession, owner_hash_in_session};
+pub use machine::single_record::AttachedSession;
 pub use machine::state::sequences::Sequences;
 pub use message::{Backlog, ListenerEvent, Message, MessageData};
 pub use overload::{ReachedLimit, ReachedLimits, Share, Tally, WorkClass};

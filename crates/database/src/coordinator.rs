@@ -29,7 +29,7 @@ const TIMERS_AT_ONCE_MAX: usize = 64;
 ///
 /// Where several mutexes are held, they are taken in this order:
 ///
-/// 1. In `Locks`: `planned`, `nesting`, `entries`, the state or the machine of one lock, `index`.
+/// 1. In `Locks`: `planned`, `entries`, the state or the machine of one lock, `index`.
 /// 2. In `Sessions`: the `keep_alive_mutex` of one session, `entries`, the state of one session, `live`.
 /// 3. In `Rows`: the mutex of one key, then either `index` or `cache`.
 /// 4. `Timers`, `Feed`, `Flows`.

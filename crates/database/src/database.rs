@@ -194,7 +194,7 @@ impl Database {
         self.coordinator.locks.scan(prefix, after, search)
     }
 
-    /// What the holder with this token waits for. Nested requests count if they were sent to this handle.
+    /// What the holder with this token waits for.
     pub fn waits_of_holder<'a>(
         &'a self,
         name: &'a LockName,

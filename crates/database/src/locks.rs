@@ -19,7 +19,6 @@ use crate::context::Context;
 use crate::locks::cache::entry::{Disconnect, EntryState, LockEntry, PendingCommand};
 use crate::locks::cache::index::LockIndex;
 use crate::locks::several::deadlock::PlannedStates;
-use crate::locks::several::nesting::Nesting;
 use crate::locks::several::step::MultiLockStep;
 use crate::locks::worker::outcome::Reply;
 use crate::locks::worker::pending::PENDING_MAX;
@@ -45,7 +44,6 @@ pub(crate) struct Locks {
     /// The number of the last resync.
     resync: AtomicU32,
     planned: Mutex<PlannedStates>,
-    nesting: Mutex<Nesting>,
 }
 
 impl Locks {
@@ -59,7 +57,6 @@ impl Locks {
             cached: Timers::default(),
             resync: AtomicU32::new(0),
             planned: Mutex::default(),
-            nesting: Mutex::default(),
         }
     }
 

@@ -114,7 +114,7 @@ pub(crate) fn stored_or_marked(
     stored: Option<&Attributes>,
     marked: impl FnOnce() -> Option<Attributes>,
 ) -> Option<Attributes> {
-    let Some(mut stored) = stored.and_then(Attributes::for_history) else { return marked() };
+    let Some(mut stored) = stored.and_then(Attributes::for_changes) else { return marked() };
     if stored.purpose.is_none()
         && let Some(marked) = marked()
     {

@@ -32,6 +32,9 @@ impl Machine {
         if let Some(parent) = parent {
             self.nest(&answer, parent, earlier_changes);
         }
+        if let Some(lease) = request.attributes.outer_lease {
+            self.nest_in_record(&answer, lease);
+        }
         Ok(answer)
     }
 
@@ -216,7 +219,7 @@ impl Machine {
     }
 
     /// The owner's ticket that holds this lock. Searches the owner's grants or the lock's holders, whichever
-    /// are fewer.
+    /// are fewer. That decides which of two such tickets is found, so stored logs depend on it.
     fn ticket_of_owner(&self, owner: &OwnerKey, held: &TicketSet, want: &Want) -> Option<TicketId> {
         let lock = self.state.locks.get(&want.name)?;
         if held.len() <= lock.holder_count() {

@@ -5,10 +5,17 @@ use super::state::ticket::OwnerKey;
 use crate::answer::Answer;
 use crate::change::Change;
 use crate::command::Acquire;
-use crate::id::TicketId;
+use crate::id::{LeaseKey, TicketId};
 use crate::text::LockName;
 
 impl Machine {
+    /// Lets the views of a single record name outer locks. `lock_of` finds a held lease in the other records.
+    pub fn find_outer_locks(&mut self, lock_of: impl Fn(LeaseKey) -> Option<LockName>) {
+        let tickets = self.extensions.ticket_attributes.iter();
+        self.loaded.outer_locks =
+            tickets.filter_map(|(id, it)| Some((*id, lock_of(it.outer_lease?)?))).collect();
+    }
+
     /// The grant under which a request is sent, if it is still held.
     pub(super) fn parent_of(&self, request: &Acquire) -> Option<TicketId> {
         self.ticket_of_lease(request.under.as_ref()?).filter(|id| self.ticket(*id).is_granted())
@@ -16,13 +23,7 @@ impl Machine {
 
     /// Puts the ticket of an answer under its parent, also in the changes that follow `earlier_changes`.
     pub(super) fn nest(&mut self, answer: &Answer, parent: TicketId, earlier_changes: usize) {
-        let id = match answer {
-            Answer::Granted(granted) => Some(granted.ticket),
-            Answer::Start(start) => start.result.as_ref().ok().map(|(granted, _)| granted.ticket),
-            Answer::Queued(queued) => Some(queued.ticket),
-            _ => None,
-        };
-        let Some(id) = id else { return };
+        let Some(id) = ticket_of(answer) else { return };
         self.extensions.nested.insert(id, parent);
         self.mark_changed(id);
         let outer = self.outer_lock(id);
@@ -33,10 +34,20 @@ impl Machine {
         }
     }
 
+    /// Lets a repeated request add its outer lease. A request that re-enters a grant does not, because that grant can be
+    /// older than the outer one.
+    pub(super) fn nest_in_record(&mut self, answer: &Answer, lease: LeaseKey) {
+        let Some(id) = ticket_of(answer).filter(|id| self.ticket(*id).depth <= 1) else { return };
+        self.extensions.ticket_attributes.entry(id).or_default().outer_lease.get_or_insert(lease);
+        self.mark_changed(id);
+    }
+
     /// The first lock of the grant under which a ticket was requested, while that is held.
     pub(super) fn outer_lock(&self, id: TicketId) -> Option<LockName> {
-        let parent = self.state.tickets.get(&self.extensions.nested.parent(id)?)?;
-        parent.parts.as_slice().first().map(|part| part.name.clone())
+        let Some(parent) = self.extensions.nested.parent(id) else {
+            return self.loaded.outer_locks.get(&id).cloned();
+        };
+        self.state.tickets.get(&parent)?.parts.as_slice().first().map(|part| part.name.clone())
     }
 
     /// The owners of a ticket and of its ancestors. All of them wait for what the ticket's session waits for.
@@ -60,5 +71,14 @@ impl Machine {
             }
         }
         waiting
+    }
+}
+
+fn ticket_of(answer: &Answer) -> Option<TicketId> {
+    match answer {
+        Answer::Granted(granted) => Some(granted.ticket),
+        Answer::Start(start) => start.result.as_ref().ok().map(|(granted, _)| granted.ticket),
+        Answer::Queued(queued) => Some(queued.ticket),
+        _ => None,
     }
 }

@@ -12,7 +12,7 @@ mod ticket;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-pub use deadlock::{KnownRecords, TicketGroup, cycle_in_records};
+pub use deadlock::{KnownRecords, RecordCycle, TicketGroup, cycle_in_records};
 pub use head::RecordHead;
 pub(super) use loading::LoadedRecord;
 pub use ticket::RecordTicket;
@@ -47,19 +47,15 @@ pub enum Deadline {
     Opens,
 }
 
-/// An owner that holds the lock or waits for it and can have tickets of other locks, too.
+/// A holder or a waiter of the lock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Participant {
-    /// Identifies the owner in the records of all locks.
-    pub owner_hash: RequestKey,
-    /// The lease of its request.
-    pub lease: LeaseKey,
+    /// Its ticket.
+    pub ticket: RecordTicket,
     /// Whether it holds the lock.
     pub holds: bool,
     /// The owner's name.
     pub owner: Owner,
-    /// Its session.
-    pub session: Option<SessionId>,
     /// Its note.
     pub note: Option<Note>,
     /// Whether it waits as a [standby](crate::Attributes::is_standby).
@@ -189,20 +185,16 @@ impl RecordState {
         self.tickets.iter().any(|it| it.is_granted() && it.owner_hash() == Some(owner_hash))
     }
 
-    /// The owners that can have tickets of other locks, too.
+    /// The holders and waiters. A holder that waits for an upgrade is both.
     pub fn participants(&self) -> Vec<Participant> {
-        let party = |(ticket, holds): (&RecordTicket, bool)| {
-            Some(Participant {
-                owner_hash: ticket.owner_hash()?,
-                lease: ticket.lease(),
-                holds,
-                owner: ticket.inner().display_owner(ticket.id),
-                session: ticket.session(),
-                note: ticket.inner().note.clone(),
-                is_standby: self.is_standby(ticket),
-            })
+        let party = |(ticket, holds): (&RecordTicket, bool)| Participant {
+            ticket: ticket.clone(),
+            holds,
+            owner: ticket.inner().display_owner(ticket.id),
+            note: ticket.inner().note.clone(),
+            is_standby: self.is_standby(ticket),
         };
-        self.claims().filter_map(party).collect()
+        self.claims().map(party).collect()
     }
 
     /// Each ticket, and whether it holds. One with an upgrade also waits.

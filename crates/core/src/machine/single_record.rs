@@ -18,7 +18,7 @@ use super::state::deadlines::{Due, NamedDeadline};
 use super::state::requests::{RequestState, request_key};
 use super::state::sequences::Sequences;
 use super::state::session::Session;
-use super::state::ticket::{OwnerKey, TicketLife, owner_of_session};
+use super::state::ticket::{OwnerKey, TicketLife};
 use super::{Attribution, Machine, Mode};
 use crate::answer::{Ended, Granted, RecalledGrant, Refusal, SessionEnd};
 use crate::change::Settled;
@@ -27,7 +27,7 @@ use crate::id::{LeaseKey, RequestKey, SessionId, SessionSecret, TicketId, lease_
 use crate::limits;
 use crate::stored::format::FormatVersion;
 use crate::stored::state::{BadSnapshot, Content, decode_record, encode_record};
-use crate::text::{KeyName, LockName, Owner, RequestId};
+use crate::text::{KeyName, LockName, RequestId};
 use crate::time::{Time, WallTime};
 use crate::view::Usage;
 
@@ -50,17 +50,9 @@ pub struct AttachedSession {
 }
 
 impl Acquire {
-    /// The [`Participant::owner_hash`](crate::Participant::owner_hash) of the request's owner; `None` for a new owner.
+    /// The [`RecordTicket::owner_hash`](crate::RecordTicket::owner_hash) of the request's owner; `None` for a new owner.
     pub fn owner_hash(&self) -> Option<RequestKey> {
         owner_key_of(self, &owner_name(self)).map(|owner| owner.owner_hash())
-    }
-}
-
-/// The [`Participant::owner_hash`](crate::Participant::owner_hash) of an owner as a change or a view names it.
-pub fn owner_hash_in_session(session: SessionId, owner: &Owner) -> RequestKey {
-    match *owner == owner_of_session(session) {
-        true => OwnerKey::Session(session).owner_hash(),
-        false => OwnerKey::InSession(session, owner.clone()).owner_hash(),
     }
 }
 

@@ -89,18 +89,21 @@ pub(crate) fn encode_record(
     if format >= FormatVersion::SECTIONS {
         return encode(&(format, state, sections_of(state, extensions)));
     }
-    match extensions.shortenings {
-        0 => encode(state),
-        // At the end, where programs that do not know the number ignore it.
-        count => encode(&(state, count)),
+    // At the end, where programs that do not know these values ignore them.
+    match (extensions.shortenings, &extensions.ticket_attributes) {
+        (count, attributes) if !attributes.is_empty() => encode(&(state, count, attributes)),
+        (0, _) => encode(state),
+        (count, _) => encode(&(state, count)),
     }
 }
 
 pub(crate) fn decode_record(bytes: &[u8]) -> Result<Content, BadSnapshot> {
     let mut content = Content { format: FormatVersion::FIRST_OF_RECORDS, ..Content::default() };
     if bytes.first() == Some(&RECORD_WITHOUT_SECTIONS) {
-        let (state, rest) = postcard::take_from_bytes(bytes)?;
-        (content.state, content.extensions.shortenings) = (state, take_or_default(rest)?.0);
+        let mut rest;
+        (content.state, rest) = postcard::take_from_bytes(bytes)?;
+        (content.extensions.shortenings, rest) = take_or_default(rest)?;
+        (content.extensions.ticket_attributes, _) = take_or_default(rest)?;
     } else {
         (content.format, content.state, content.extensions) = decode_with_sections(bytes)?;
         content.restore_history_keys()?;

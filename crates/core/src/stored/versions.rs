@@ -88,7 +88,9 @@ impl Command {
             Command::Convert(it) if it.if_token.is_some() => FormatVersion::CONDITIONAL_DOWNGRADE,
             _ if self.note_to_copy().is_some() => FormatVersion::REDIS_HOLDERS,
             _ if self.has_terms_of_start() => FormatVersion::SCHEDULERS,
-            _ if self.attributes().is_some_and(|it| !it.is_empty()) => FormatVersion::SECTIONS,
+            _ if self.attributes().is_some_and(|it| *it != it.without_sections()) => {
+                FormatVersion::SECTIONS
+            }
             Command::Acquire(acquire) if acquire.under.is_some() => FormatVersion::NESTING,
             Command::Absent { .. } => FormatVersion::NESTING,
             _ => FormatVersion::FIRST,
@@ -117,7 +119,7 @@ impl Command {
         if let Some(attributes) = self.attributes_mut()
             && version < FormatVersion::SECTIONS
         {
-            *attributes = Attributes::default();
+            *attributes = attributes.without_sections();
         }
         if let Command::Acquire(acquire) = &mut self
             && version < FormatVersion::NESTING

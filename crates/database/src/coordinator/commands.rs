@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tenure_core::{Acquire, Answer, Command, LockName, Refusal, SubmitError, Unready};
+use tenure_core::{Acquire, Answer, Command, LockName, Refusal, SubmitError, Unready, lease_key};
 
 use crate::answers::refused;
 use crate::coordinator::Coordinator;
@@ -25,7 +25,7 @@ impl Coordinator {
             self.locks.submit_to_lock(&name, command).await
         };
         let answer = match command {
-            Command::Acquire(acquire) => return self.acquire(flows, acquire).await,
+            Command::Acquire(acquire) => return self.acquire(acquire).await,
             Command::Convert(ref it) => return at_lock(it.name.clone(), command).await,
             Command::Recall(ref it) => return at_lock(it.name.clone(), command).await,
             Command::EndDelay(ref it) => return at_lock(it.name.clone(), command).await,
@@ -65,14 +65,8 @@ impl Coordinator {
     }
 
     /// The rules see one record, so what concerns other locks is looked up here.
-    async fn acquire(
-        self: &Arc<Self>,
-        flows: &Flows,
-        mut acquire: Box<Acquire>,
-    ) -> Result<Reply, SubmitError> {
-        if let Some(under) = acquire.under.take() {
-            self.locks.note_nesting(flows, &acquire, &under).await?;
-        }
+    async fn acquire(self: &Arc<Self>, mut acquire: Box<Acquire>) -> Result<Reply, SubmitError> {
+        acquire.attributes.outer_lease = acquire.under.take().as_ref().map(lease_key);
         self.locks.note_other_locks(&mut acquire);
         match &acquire.wants[..] {
             [want] => {

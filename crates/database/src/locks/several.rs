@@ -2,7 +2,6 @@
 
 mod acquire;
 pub(crate) mod deadlock;
-pub(crate) mod nesting;
 mod presence;
 pub(crate) mod step;
 pub(crate) mod visit;

@@ -9,9 +9,10 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    FoundLock, GrantView, Holder, HolderWait, KeyName, LockName, LockView, Machine, Occupancy,
-    Page, Participant, Queued, RecalledGrant, Receipt, RecordState, RecordTicket, Search,
-    SessionId, SessionView, Sort, SubmitError, TicketId, Token, WaitLink, limits,
+    Attributes, Change, FoundLock, GrantView, Holder, HolderWait, KeyName, KnownRecords, LockName,
+    LockView, Machine, Occupancy, Page, Participant, Queued, RecalledGrant, Receipt, RecordState,
+    RecordTicket, Search, SessionId, SessionView, Sort, SubmitError, TicketGroup, TicketId, Token,
+    WaitLink, limits,
 };
 
 use crate::context::read_error;
@@ -91,18 +92,25 @@ impl Locks {
         name: &LockName,
     ) -> Result<LockView, SubmitError> {
         let machine = self.read_machine(flows, name, Self::machine_for_display).await?;
-        let mut view = machine.unwrap_or_default().lock(name);
+        let mut machine = machine.unwrap_or_default();
+        machine.find_outer_locks(|lease| Some(self.grant(lease)?.0));
+        let mut view = machine.lock(name);
         if let Some(entry) = self.known_entry(name) {
             self.correct_dates(&entry, &mut view);
         }
-        let nesting = self.nesting.lock();
-        for held in &mut view.holders {
-            held.under = nesting.outer_lock(held.holder.session, &held.holder.owner);
-        }
-        for waiter in &mut view.queue {
-            waiter.under = nesting.outer_lock(waiter.session, &waiter.owner);
-        }
         Ok(view)
+    }
+
+    /// Replaces the outer lease of each change by the name of its lock. That grant may have ended since the change.
+    pub(crate) fn add_outer_locks(&self, changes: &mut [Change]) {
+        for change in changes {
+            if let Change::Lock(change) = change
+                && let Some(lease) = change.attributes.as_mut().and_then(|it| it.outer_lease.take())
+            {
+                change.under = self.locks_of(TicketGroup::Lease(lease)).into_iter().next();
+                change.attributes.take_if(|it| **it == Attributes::default());
+            }
+        }
     }
 
     pub(crate) async fn job(
@@ -130,23 +138,27 @@ impl Locks {
         let state = self.observed_state(name);
         let holder = state.tickets().iter().find(|ticket| ticket.token() == Some(token));
         let Some(holder) = holder else { return Vec::new() };
-        let is_nested = |lease| self.nesting.lock().ancestors(lease).any(|it| it == holder.lease());
-        let link_of = |party: &Participant| match holder.session() {
-            _ if Some(party.owner_hash) == holder.owner_hash() => Some(WaitLink::Own),
-            _ if is_nested(party.lease) => Some(WaitLink::Nested),
-            session => (session.is_some() && party.session == session).then_some(WaitLink::Session),
+        let is_holder = |(_, outer): &(LockName, RecordTicket)| outer.lease() == holder.lease();
+        let link_of = |waiter: &RecordTicket| match holder.session() {
+            _ if waiter.owner() == holder.owner() => Some(WaitLink::Own),
+            _ if self.outer_grants(waiter).iter().any(is_holder) => Some(WaitLink::Nested),
+            session => {
+                (session.is_some() && waiter.session() == session).then_some(WaitLink::Session)
+            }
         };
         let waited: Vec<_> = self.index.lock().counts.waited(Bound::Unbounded).cloned().collect();
         let mut waits = Vec::new();
         for lock in waited {
-            for party in self.observed_state(&lock).participants() {
-                let Some(link) = link_of(&party).filter(|_| !party.holds) else { continue };
-                let Participant { owner, session, note, is_standby, .. } = party;
+            for party in
+                self.observed_state(&lock).participants().into_iter().filter(|it| !it.holds)
+            {
+                let Participant { ticket, owner, note, is_standby, .. } = party;
+                let Some(link) = link_of(&ticket) else { continue };
                 waits.push(HolderWait {
                     lock: lock.clone(),
                     link,
                     owner,
-                    session,
+                    session: ticket.session(),
                     note,
                     is_standby,
                 });

@@ -18,8 +18,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use tenure_core::job::JobAction;
 use tenure_core::{
-    Acquire, Answer, Command, DeniedBy, Life, RecordState, RecordTicket, Refusal, SessionHandle,
-    SessionId, Settled, SubmitError, Target, Unready, limits,
+    Acquire, Answer, Command, DeniedBy, Life, LockName, RecordCycle, RecordState, RecordTicket,
+    Refusal, SessionHandle, SessionId, Settled, SubmitError, Target, Unready, limits,
 };
 use tenure_runtime::Moment;
 
@@ -211,13 +211,13 @@ impl Locks {
         let renewed = renewed_sessions(&snapshot.content.state, &input);
         // The validity of grants counts from here, before the write begins.
         let at = self.context.now();
-        let decision = self.decide(entry, &snapshot, &input, at);
+        let (decision, locks_of_cycles) = self.decide(entry, &snapshot, &input, at);
         if !batch.checks_all_sessions && lacks_sessions(&snapshot.content.state, &input, &decision)
         {
             batch.checks_all_sessions = true;
             return Ok(BatchOutcome::Read);
         }
-        if self.reread_cycles(flows, &decision, newest).await? {
+        if self.reread_cycles(flows, locks_of_cycles, newest).await? {
             return Ok(BatchOutcome::Read);
         }
         let reported = granted_sessions(&decision, &renewed);
@@ -271,14 +271,15 @@ impl Locks {
         Ok(!reported.is_empty())
     }
 
-    /// Applies the rules. A request that would cause a deadlock does not wait and is refused with the cycle.
+    /// Applies the rules. A request that would cause a deadlock does not wait and is refused with the cycle. Also returns
+    /// the [locks](RecordCycle::locks) on which these refusals depend.
     fn decide(
         self: &Arc<Self>,
         entry: &LockEntry,
         snapshot: &RecordSnapshot,
         input: &BatchInput,
         at: Moment,
-    ) -> BatchResult {
+    ) -> (BatchResult, BTreeSet<LockName>) {
         let wall = self.context.wall();
         let apply = |input: &BatchInput| {
             let mut kept = entry.machine.lock();
@@ -293,7 +294,7 @@ impl Locks {
         };
         let decision = apply(input);
         if !decision.answers.iter().any(|answer| matches!(answer, Answer::Queued(_))) {
-            return decision;
+            return (decision, BTreeSet::new());
         }
         // One search after the other, so that of two requests which would wait for each other the second is refused.
         let mut planned = self.planned.lock();
@@ -301,7 +302,7 @@ impl Locks {
         let records = PlannedRecords { locks: self, planned: &planned };
         let cycles = records.cycles(&entry.name, &snapshot.content.state, &decision.answers);
         if cycles.is_empty() {
-            return decision;
+            return (decision, BTreeSet::new());
         }
         let mut input = input.clone();
         for index in cycles.keys() {
@@ -309,10 +310,12 @@ impl Locks {
         }
         let mut decision = apply(&input);
         planned.insert(entry.name.clone(), (snapshot.expected, decision.content.state.clone()));
-        for (index, cycle) in cycles {
+        let mut locks_of_cycles = BTreeSet::new();
+        for (index, RecordCycle { cycle, locks }) in cycles {
+            locks_of_cycles.extend(locks);
             decision.answers[index] = Answer::Refused(Box::new(Refusal::Deadlock(cycle)));
         }
-        decision
+        (decision, locks_of_cycles)
     }
 }
 

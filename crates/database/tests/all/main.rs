@@ -21,6 +21,7 @@ mod idle_locks;
 mod jobs;
 mod locks;
 mod multi_lock;
+mod nested_locks;
 mod outages;
 mod overload;
 mod pages;

@@ -32,7 +32,10 @@ impl Service {
             let (steps, followed) = (Vec::new(), BTreeSet::new());
             let mut search =
                 ChainSearch { service: self, identity, steps, followed, locks_read: 1 };
-            search.follow_lock(self.backend.lock(name).await?, 0, None).await?;
+            let lock = self.backend.lock(name).await?;
+            // A holder may have begun to wait at another server. If this fails, the chain shows what is known here.
+            let _ = self.backend.catch_up().await;
+            search.follow_lock(lock, 0, None).await?;
             Ok(WaitChain { steps: search.steps })
         })
     }

@@ -19,6 +19,8 @@ pub enum TicketGroup {
     Owner(RequestKey),
     /// Those of one request.
     Lease(LeaseKey),
+    /// Those with this [`RecordTicket::outer_lease`].
+    Under(LeaseKey),
 }
 
 /// What a coordinator knows of all locks.
@@ -29,11 +31,32 @@ pub trait KnownRecords {
     /// At least the locks that have a ticket of the group.
     fn locks_of(&self, group: TicketGroup) -> Vec<LockName>;
 
-    /// The lease under which this one was requested. These links must form no cycle.
-    fn parent(&self, lease: LeaseKey) -> Option<LeaseKey>;
+    /// The first lock that a lease holds, and its ticket there.
+    fn grant(&self, lease: LeaseKey) -> Option<(LockName, RecordTicket)> {
+        self.locks_of(TicketGroup::Lease(lease)).into_iter().find_map(|name| {
+            let state = self.state(&name);
+            let ticket = state.tickets.iter().find(|it| it.lease() == lease && it.is_granted());
+            Some((name, ticket?.clone()))
+        })
+    }
 
-    /// The leases that were requested under this one.
-    fn children(&self, lease: LeaseKey) -> Vec<LeaseKey>;
+    /// The grant that a ticket runs under, the grant that this one runs under, and so on, as far as they are held.
+    fn outer_grants(&self, ticket: &RecordTicket) -> Vec<(LockName, RecordTicket)> {
+        // Nothing has checked the links when they were stored, so they could form a loop.
+        let mut seen = BTreeSet::from([ticket.lease()]);
+        let mut outer =
+            |it: &RecordTicket| self.grant(it.outer_lease().filter(|lease| seen.insert(*lease))?);
+        std::iter::successors(outer(ticket), |(_, ticket)| outer(ticket)).collect()
+    }
+}
+
+/// A deadlock, unless one of the records is outdated.
+#[derive(Debug)]
+pub struct RecordCycle {
+    /// Who waits for whom.
+    pub cycle: Cycle,
+    /// The records that must be current: those of the cycle, and those of the grants that link its nested requests.
+    pub locks: BTreeSet<LockName>,
 }
 
 /// The deadlock that a new waiter or upgrade of this lock has caused.
@@ -41,27 +64,30 @@ pub fn cycle_in_records(
     records: &dyn KnownRecords,
     name: &LockName,
     waiting: TicketId,
-) -> Option<Cycle> {
+) -> Option<RecordCycle> {
     let ticket = records.state(name).ticket_behind(waiting)?.clone();
     let is_own_grant = |it: &RecordTicket| it.is_granted() && it.owner() == ticket.owner();
     let has_grant = |name: &LockName| records.state(name).tickets.iter().any(is_own_grant);
-    if records.parent(ticket.lease()).is_none()
-        && !records.locks_of(ticket.owner()).iter().any(has_grant)
-    {
+    let (outer_locks, outer): (BTreeSet<_>, Vec<_>) =
+        records.outer_grants(&ticket).into_iter().unzip();
+    if outer.is_empty() && !records.locks_of(ticket.owner()).iter().any(has_grant) {
         return None;
     }
-    let graph = RecordGraph { records, indexed: RefCell::default() };
-    let ancestors = std::iter::successors(Some(ticket), |ticket| {
-        Some(graph.tickets_of(TicketGroup::Lease(records.parent(ticket.lease())?)).pop()?.1)
-    });
-    let owners = Vec::from_iter(ancestors.map(|ticket| ticket.owner()));
-    find_cycle(&graph, &owners, graph.wait_of(&(name.clone(), waiting)))
+    let graph =
+        RecordGraph { records, indexed: RefCell::default(), outer_locks: outer_locks.into() };
+    let owners = Vec::from_iter(outer.iter().chain([&ticket]).map(RecordTicket::owner));
+    let cycle = find_cycle(&graph, &owners, graph.wait_of(&(name.clone(), waiting)))?;
+    let mut locks = graph.outer_locks.into_inner();
+    locks.extend(cycle.members.iter().map(|member| member.name.clone()));
+    Some(RecordCycle { cycle, locks })
 }
 
 /// Reads each record once, so that one search sees no change of it.
 struct RecordGraph<'a> {
     records: &'a dyn KnownRecords,
     indexed: RefCell<BTreeMap<LockName, Rc<IndexedRecord>>>,
+    /// The locks of the grants whose nested requests the search has followed.
+    outer_locks: RefCell<BTreeSet<LockName>>,
 }
 
 #[derive(Default)]
@@ -77,7 +103,9 @@ impl IndexedRecord {
         for ticket in &record.state.tickets {
             record.queue.extend((!ticket.is_granted()).then_some(ticket.id));
             let owner = ticket.owner_hash().map(TicketGroup::Owner);
-            for group in owner.into_iter().chain([TicketGroup::Lease(ticket.lease())]) {
+            let under = ticket.outer_lease().map(TicketGroup::Under);
+            for group in owner.into_iter().chain(under).chain([TicketGroup::Lease(ticket.lease())])
+            {
                 record.groups.entry(group).or_default().push(ticket.clone());
             }
         }
@@ -159,9 +187,9 @@ impl WaitGraph for RecordGraph<'_> {
             if !ticket.is_granted() {
                 waits.push((name, ticket.id));
             } else if parents.insert(ticket.lease()) {
-                for child in self.records.children(ticket.lease()) {
-                    tickets.extend(self.tickets_of(TicketGroup::Lease(child)));
-                }
+                let nested = self.tickets_of(TicketGroup::Under(ticket.lease()));
+                self.outer_locks.borrow_mut().extend((!nested.is_empty()).then_some(name));
+                tickets.extend(nested);
             }
         }
         waits
@@ -182,8 +210,8 @@ impl RecordState {
 }
 
 impl RecordTicket {
-    /// An owner without a name or session has only one request.
-    fn owner(&self) -> TicketGroup {
+    /// The tickets of its owner. An owner without a name or session has only one request.
+    pub fn owner(&self) -> TicketGroup {
         self.owner_hash().map_or(TicketGroup::Lease(self.lease()), TicketGroup::Owner)
     }
 }

@@ -1,6 +1,6 @@
 //! Moves a machine from one state of a record to another, and saves its changes. Unchanged tickets stay in its indexes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::Arc;
 
@@ -22,6 +22,8 @@ pub(crate) struct LoadedRecord {
     changed: BTreeSet<TicketId>,
     /// See [`Machine::set_undelivered`].
     pub(in crate::machine) undelivered: BTreeSet<TicketId>,
+    /// See [`Machine::find_outer_locks`].
+    pub(in crate::machine) outer_locks: BTreeMap<TicketId, LockName>,
 }
 
 impl RecordState {

@@ -52,7 +52,12 @@ impl RecordTicket {
         self.shared.lease
     }
 
-    /// See [`Participant::owner_hash`](crate::Participant::owner_hash); `None` for an owner with only this ticket.
+    /// See [`Attributes::outer_lease`].
+    pub fn outer_lease(&self) -> Option<LeaseKey> {
+        self.fields().attributes.as_ref()?.outer_lease
+    }
+
+    /// Identifies its owner in the records of all locks; `None` for an owner with only this ticket.
     pub fn owner_hash(&self) -> Option<RequestKey> {
         self.shared.owner_hash
     }

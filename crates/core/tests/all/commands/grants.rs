@@ -137,6 +137,8 @@ impl Draw<'_> {
         }
         let bytes = || self.one_in(3).then(|| self.text(&["", "v"], 5_000).as_bytes().into());
         Attributes {
+            // Only a coordinator sets it.
+            outer_lease: None,
             purpose: self.of(&[None, Some(Purpose::Election), Some(Purpose::Job)]),
             has_other_lock: self.one_in(2),
             outcome: self.one_in(2).then(|| self.run_end()),

@@ -42,8 +42,9 @@ pub(super) fn views(machine: &Machine, date: WallTime) -> Vec<u8> {
     job_locks.retain(|it| it.purpose == Some(tenure_core::Purpose::Job));
     let job_locks = each(&job_locks, |it| encode!(it.name));
     let jobs = each(&machine.jobs(Bound::Unbounded), |(name, it)| encode!(name, job(it, date)));
-    let standby =
-        each(&RecordState::of(machine).participants(), |it| encode!(it.owner_hash, it.is_standby));
+    let participants = RecordState::of(machine).participants().into_iter();
+    let owners = participants.filter_map(|it| Some((it.ticket.owner_hash()?, it.is_standby)));
+    let standby = each(&Vec::from_iter(owners), |(owner, is_standby)| encode!(owner, is_standby));
     let times = (machine.next_deadline(), machine.oldest_wait());
     encode!(locks, job_locks, jobs, standby, times, machine.format(), machine.keys())
 }

@@ -26,6 +26,7 @@ pub(crate) struct LockIndex {
     /// Signals a session at each change of a record in which it has an absent waiter.
     pub(crate) absences: SessionSignals<()>,
     owners: LocksBy<RequestKey>,
+    outer_leases: LocksBy<LeaseKey>,
     usages: HashMap<KeyName, Usage>,
     pub(crate) counts: Counts,
     pub(crate) jobs: BTreeMap<LockName, Arc<Job>>,
@@ -72,6 +73,7 @@ impl LockIndex {
         self.recalls.count(session.filter(|_| ticket.is_recalled()), name, change);
         self.absent_sessions.count(session.filter(|_| ticket.is_absent()), name, change);
         self.owners.count(ticket.owner_hash(), name, change);
+        self.outer_leases.count(ticket.outer_lease(), name, change);
         let usage = self.usages.entry(ticket.key().clone()).or_default();
         let count = if ticket.is_granted() { &mut usage.held } else { &mut usage.waiting };
         *count = count.strict_add_signed(change);
@@ -83,6 +85,7 @@ impl LockIndex {
     pub(crate) fn locks_of(&self, group: TicketGroup) -> Vec<LockName> {
         match group {
             TicketGroup::Owner(owner) => self.owners.names(&owner),
+            TicketGroup::Under(lease) => self.outer_leases.names(&lease),
             TicketGroup::Lease(lease) => {
                 BTreeSet::from_iter(self.names_of_lease(lease)).into_iter().cloned().collect()
             }
@@ -122,13 +125,13 @@ impl LockIndex {
     }
 
     /// With the whole key of a lease, this finds only the locks at which it has not ended.
-    pub(crate) fn names_with(&self, lease: LeaseKey) -> impl Iterator<Item = &LockName> {
+    fn names_with(&self, lease: LeaseKey) -> impl Iterator<Item = &LockName> {
         let found = self.leases.range((lease, None)..).take_while(move |(key, _)| *key == lease);
         found.filter_map(|(_, name)| name.as_ref())
     }
 }
 
-/// For each session or owner, the number of its tickets at each lock.
+/// For each session, owner or outer lease, the number of its tickets at each lock.
 #[derive(Debug)]
 struct LocksBy<K>(HashMap<K, BTreeMap<LockName, i32>>);
 

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tenure_core::{
-    Acquire, Answer, Cycle, KnownRecords, LeaseKey, LockName, RecordState, Refusal, SubmitError,
-    TicketGroup, cycle_in_records,
+    Acquire, Answer, KnownRecords, LockName, RecordCycle, RecordState, SubmitError, TicketGroup,
+    cycle_in_records,
 };
 use tenure_runtime::Moment;
 use tenure_store::Expected;
@@ -13,7 +13,6 @@ use tenure_store::Expected;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::LockEntry;
-use crate::locks::worker::decide::BatchResult;
 use crate::scheduler::Flows;
 
 /// For each lock whose record is being written: the condition of the write, and the state if it succeeds.
@@ -32,7 +31,7 @@ impl PlannedRecords<'_> {
         name: &LockName,
         before: &RecordState,
         answers: &[Answer],
-    ) -> BTreeMap<usize, Cycle> {
+    ) -> BTreeMap<usize, RecordCycle> {
         let cycle = |answer: &Answer| match answer {
             Answer::Queued(it) if !before.has_id(it.ticket) => {
                 cycle_in_records(self, name, it.ticket)
@@ -49,18 +48,20 @@ impl KnownRecords for PlannedRecords<'_> {
     }
 
     fn locks_of(&self, group: TicketGroup) -> Vec<LockName> {
-        let mut names = self.locks.index.lock().locks_of(group);
+        let mut names = self.locks.locks_of(group);
         names.retain(|name| !self.planned.contains_key(name));
         names.extend(self.planned.keys().cloned());
         names
     }
+}
 
-    fn parent(&self, lease: LeaseKey) -> Option<LeaseKey> {
-        self.locks.nesting.lock().ancestors(lease).next()
+impl KnownRecords for Locks {
+    fn state(&self, name: &LockName) -> Arc<RecordState> {
+        self.observed_state(name)
     }
 
-    fn children(&self, lease: LeaseKey) -> Vec<LeaseKey> {
-        self.locks.nesting.lock().children(lease)
+    fn locks_of(&self, group: TicketGroup) -> Vec<LockName> {
+        self.index.lock().locks_of(group)
     }
 }
 
@@ -70,11 +71,11 @@ impl Locks {
     pub(crate) async fn reread_cycles(
         &self,
         flows: &Flows,
-        decision: &BatchResult,
+        locks: BTreeSet<LockName>,
         newest: Option<Moment>,
     ) -> Result<bool, SubmitError> {
         let mut reread = false;
-        for name in locks_of_cycles(decision) {
+        for name in locks {
             let Some(entry) = self.known_entry(&name) else { continue };
             let read_at = entry.state.lock().snapshot.as_ref().map(|snapshot| snapshot.read_at);
             if read_at < newest && !self.context.has(InjectedBug::TrustsOldCycles) {
@@ -106,16 +107,4 @@ impl Locks {
                 names.iter().any(|it| is_other(it) && self.observed_state(it).is_held_by(owner));
         }
     }
-}
-
-fn locks_of_cycles(decision: &BatchResult) -> BTreeSet<LockName> {
-    let mut names = BTreeSet::new();
-    for answer in &decision.answers {
-        if let Answer::Refused(refusal) = answer
-            && let Refusal::Deadlock(cycle) = &**refusal
-        {
-            names.extend(cycle.members.iter().map(|member| member.name.clone()));
-        }
-    }
-    names
 }
