@@ -226,11 +226,13 @@ impl Scheduler<'_> {
 
     /// Waits until the next attempt, or returns the failure that ends the program.
     async fn outlast(&mut self, error: Error) -> Result<(), Failure> {
-        let (delay, failure) = (retry_delay(&error, self.due.is_some()), failure_of(error));
+        let is_outage = self.connection.outage().is_some();
+        let delay = retry_delay(&error, self.due.is_some(), is_outage);
+        let failure = failure_of(error);
         let Some(delay) = delay else { return Err(failure) };
         let problem = failure.message().unwrap_or_default();
         // The journal reports outages by itself.
-        if self.connection.outage().is_none() && self.problem.as_deref() != Some(problem) {
+        if !is_outage && self.problem.as_deref() != Some(problem) {
             self.journal.warn(&format!("{problem}; trying again"));
         }
         self.problem = Some(problem.to_owned());
@@ -248,7 +250,7 @@ async fn check_ttl(tenure: &Tenure, ttl: Duration) -> Result<(), Error> {
 }
 
 /// `None`: the user has to correct something. A key or a server that has worked before is expected to work again.
-fn retry_delay(error: &Error, has_worked: bool) -> Option<Duration> {
+fn retry_delay(error: &Error, has_worked: bool, is_outage: bool) -> Option<Duration> {
     let bounded = |delay: Duration| Some(delay.clamp(OUTAGE_RETRY_DELAY, REFUSAL_RETRY_DELAY));
     match error {
         Error::Refused(refusal) => match refusal.code {
@@ -259,6 +261,8 @@ fn retry_delay(error: &Error, has_worked: bool) -> Option<Duration> {
             _ => has_worked.then_some(REFUSAL_RETRY_DELAY),
         },
         Error::NotSupported { .. } => has_worked.then_some(REFUSAL_RETRY_DELAY),
+        // The answer of a proxy is an outage, and gets the connect timeout.
+        Error::NotUnderstood { .. } if !has_worked && !is_outage => None,
         Error::Unavailable { retry_after, .. } => bounded(*retry_after),
         _ => Some(OUTAGE_RETRY_DELAY),
     }

@@ -138,6 +138,21 @@ fn wrong_answer_before_the_first_contact_ends_a_scheduler() {
 }
 
 #[test]
+fn wrong_path_in_the_url_ends_a_scheduler() {
+    let server = Server::start();
+    for path in ["/v1", "/v1/", "/tenure", "/ui", "/v1/locks", "/v1/jobs"] {
+        let url = format!("{}{path}", server.url);
+        let flags = ["@daily", "--connect-timeout", "500ms", "--url", &url];
+        let done = run(&mut schedule(&server, &flags, "true"));
+        assert!(
+            [65, 69].contains(&done.code) && done.stderr.contains("URL"),
+            "{url}: {}",
+            done.stderr
+        );
+    }
+}
+
+#[test]
 fn zone_file_with_the_name_of_another_zone_is_refused() {
     let home = tempfile::tempdir().unwrap();
     std::fs::create_dir(home.path().join("Etc")).unwrap();
