@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Sequence
 from harness.cluster import Cluster
 from harness.waiting import LIMIT, wait_until
 from lock_libraries import Library, LibraryClient
+from machine_stalls import repeat_after_stall
 
 Clients = Sequence[LibraryClient]
 Scenario = Callable[[Library, Clients], Awaitable[None]]
@@ -44,12 +45,18 @@ async def held_lock_excludes_others(_: Library, clients: Clients) -> None:
     assert await other.acquire("exclusion")
 
 
-async def example_holds_and_releases_its_lock(library: Library, clients: Clients) -> None:
+async def example_holds_and_releases_its_lock(_: Library, clients: Clients) -> None:
     holder, other, *_rest = clients
-    sent = time.monotonic()
-    assert await holder.ask("example") == "working"
-    outcome = [await other.acquire("example"), await holder.ask("continue"), await other.acquire("example")]
-    assert outcome == [False, "done", True] or library.may_example_have_expired(sent)
+
+    async def trial() -> None:
+        assert await holder.ask("example") == "working"
+        outcome = [await other.acquire("example"), await holder.ask("continue")]
+        is_acquired = outcome[0] or await other.acquire("example")
+        assert is_acquired
+        assert await other.release()
+        assert outcome == [False, "done"]
+
+    await repeat_after_stall(trial)
 
 
 async def lock_expires_after_its_ttl(_: Library, clients: Clients) -> None:

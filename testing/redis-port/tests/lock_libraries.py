@@ -1,7 +1,6 @@
 """The lock libraries under test, and the commands of their drivers, which `libraries/README.md` defines."""
 
 import asyncio
-import time
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
@@ -20,8 +19,6 @@ JAVA = f"java {JVM_OPTIONS} -Dio.lettuce.core.jfr=false -Dio.netty.jfr.enabled=f
 LONG_TTL = 600
 # Seconds for the start of a JVM on a busy machine.
 START_LIMIT = 4 * LIMIT
-# Libraries give up a lock a little before its TTL ends, to allow for clocks with different rates.
-VALID_SHARE_OF_TTL = 0.98
 
 
 @dataclass(frozen=True)
@@ -47,15 +44,10 @@ class Library:
     hides_failover: bool = True
     """Its client repeats a command at another node, so the program sees no error."""
     forgets_failed_sentinels: bool = False
-    example_ttl: float = LIMIT
-    """Seconds, if the lock of its example expires before the tests' limit."""
 
     def install(self) -> list[str]:
         """Returns the command line."""
         return ["env", f"--chdir={install(self.installation)}", *self.command.split()]
-
-    def may_example_have_expired(self, sent: float) -> bool:
-        return time.monotonic() - sent > VALID_SHARE_OF_TTL * self.example_ttl
 
     def path(self, name: str) -> str:
         """The name of its lock in Tenure, for a URL."""
@@ -63,9 +55,9 @@ class Library:
 
 
 REDIS_PY = Library("redis-py", "python", f"{PYTHON} redis_py.py")
-REDLOCK_4 = Library("redlock-4", "node", "node redlock4.js", has_several_keys=True, example_ttl=5)
-REDLOCK_5 = Library("redlock-5", "node", "node redlock5.js", has_several_keys=True, example_ttl=5)
-REDSYNC = Library("redsync", "go", "programs/redsync", example_ttl=8)
+REDLOCK_4 = Library("redlock-4", "node", "node redlock4.js", has_several_keys=True)
+REDLOCK_5 = Library("redlock-5", "node", "node redlock5.js", has_several_keys=True)
+REDSYNC = Library("redsync", "go", "programs/redsync")
 REDISSON = Library(
     "redisson-4",
     "java-redisson",
@@ -91,8 +83,8 @@ SUPPORTED = [
     *ONE_FOR_EACH_LANGUAGE,
     Library("django-redis", "python", f"{PYTHON} django_lock.py", prefix=":1:"),
     REDLOCK_4,
-    Library("redis-semaphore", "node", "node mutex.js", prefix="mutex:", reports_late_release=False, example_ttl=10),
-    Library("redislock", "go", "programs/redislock", has_several_keys=True, example_ttl=30),
+    Library("redis-semaphore", "node", "node mutex.js", prefix="mutex:", reports_late_release=False),
+    Library("redislock", "go", "programs/redislock", has_several_keys=True),
     replace(REDISSON, name="redisson-3.52", installation="java-earlier"),
     replace(REDISSON, name="redisson-3.17", installation="java-earliest"),
     SHEDLOCK,
@@ -103,11 +95,9 @@ SUPPORTED = [
     Library("spring-pub-sub", "java-current", f"{JAVA} SpringDriver PUB_SUB_LOCK", prefix="locks:", subscribes=True),
     Library("redis-template", "java-current", f"{JAVA} TemplateDriver", has_binary_keys=True),
     Library("jedis", "java-current", f"{JAVA} JedisDriver", hides_failover=False),
-    Library(
-        "symfony", "php", "php symfony.php", reports_late_release=False, forgets_failed_sentinels=True, example_ttl=30
-    ),
-    Library("laravel", "php", "php laravel.php", has_extension=False, forgets_failed_sentinels=True, example_ttl=10),
-    Library("redis-rb", "ruby", "ruby redis_rb.rb", example_ttl=30),
+    Library("symfony", "php", "php symfony.php", reports_late_release=False, forgets_failed_sentinels=True),
+    Library("laravel", "php", "php laravel.php", has_extension=False, forgets_failed_sentinels=True),
+    Library("redis-rb", "ruby", "ruby redis_rb.rb"),
 ]
 UNSUPPORTED = [
     Library("python-redis-lock", "python", f"{PYTHON} unsupported_lock.py"),

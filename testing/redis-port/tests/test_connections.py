@@ -4,7 +4,6 @@ import asyncio
 import random
 import signal
 import subprocess
-import time
 import tomllib
 from pathlib import Path
 
@@ -13,6 +12,7 @@ import pytest
 import lua
 from harness.servers import PROGRAM, environment
 from harness.waiting import wait_until
+from machine_stalls import repeat_after_stall
 from resp import (
     CLOSED,
     OK,
@@ -29,9 +29,6 @@ from resp import (
 from servers import PASSWORD, Servers, Storage, Tenure, wait_until_not_ready
 
 KIB = 1024
-ATTEMPTS_MAX = 5
-# Seconds after which a draining server closes an idle connection.
-DRAIN_IDLE_MAX = 1
 # For what does not depend on the storage.
 on_the_log = pytest.mark.parametrize("storage", ["log"])
 
@@ -186,13 +183,10 @@ async def test_pipeline_can_be_longer_than_the_commands_in_progress(client: Clie
 
 @on_the_log
 async def test_pipelined_commands_share_syncs(tenure: Tenure, client: Client) -> None:
-    """The scheduler decides how many do. Without sharing, each attempt would have 500 syncs."""
-    for attempt in range(ATTEMPTS_MAX):
-        before = await tenure.metric("tenure_log_sync_seconds_count")
-        assert await client.pipeline(*(f"SETNX k{attempt}-{number} ann" for number in range(500))) == [1] * 500
-        if 0 < await tenure.metric("tenure_log_sync_seconds_count") - before < 250:
-            return
-    pytest.fail("no pipeline had fewer than 250 syncs")
+    """The scheduler decides how many do. Without sharing, each command would have a sync."""
+    before, count = await tenure.metric("tenure_log_sync_seconds_count"), 2500
+    assert await client.pipeline(*(f"SETNX k{number} ann" for number in range(count))) == [1] * count
+    assert 0 < await tenure.metric("tenure_log_sync_seconds_count") - before < count / 2
 
 
 async def test_lock_outlasts_its_connection(servers: Servers, tenure: Tenure, client: Client) -> None:
@@ -229,17 +223,13 @@ async def test_connection_that_was_idle_longest_makes_room(servers: Servers) -> 
 
 
 async def test_holder_can_extend_and_release_during_a_drain(servers: Servers) -> None:
-    for _ in range(ATTEMPTS_MAX):
-        if await has_holder_released_during_a_drain(servers):
-            return
-    pytest.fail("in each attempt the connection was idle for too long")
+    await repeat_after_stall(lambda: extend_and_release_during_a_drain(servers))
 
 
-async def has_holder_released_during_a_drain(servers: Servers) -> bool:
-    """False if a stall has let the server close the connection as idle."""
+async def extend_and_release_during_a_drain(servers: Servers) -> None:
+    """A draining server closes a connection that has been idle for a second."""
     tenure = await servers.tenure("sqlite", ["--drain=10m"])
     client = await connect(servers, tenure.port)
-    sent_at = time.monotonic()
     assert await client.call("SET k ann NX EX 600") == OK
     tenure.node.process.send_signal(signal.SIGTERM)
     try:
@@ -248,12 +238,9 @@ async def has_holder_released_during_a_drain(servers: Servers) -> bool:
         # Without a connection the node has ended, which the replies show.
         assert tenure.node.process.poll() == 0
     replies = [await client.run(lua.EXTEND, "k", "ann", 900_000), await client.run(lua.RELEASE, "k", "ann")]
-    if CLOSED in replies and time.monotonic() - sent_at > DRAIN_IDLE_MAX:
-        return False
     assert replies == [1, 1]
     await wait_until("the node has stopped", lambda: tenure.node.process.poll() == 0)
     assert await client.receive() == CLOSED
-    return True
 
 
 async def test_open_connections_do_not_delay_a_stop(servers: Servers, storage: Storage) -> None:

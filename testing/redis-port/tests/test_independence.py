@@ -9,6 +9,7 @@ import pytest
 
 import lua
 from harness.waiting import log
+from machine_stalls import repeat_after_stall
 from resp import CLOSED, Client, connect, evaluation
 from roster import wait_for_master
 from servers import Servers, Setup
@@ -18,8 +19,6 @@ Trouble = Literal["killed", "frozen", "slowed", "flooded"]
 TTL_MILLISECONDS = 2000
 # Seconds. The trouble outlasts the enrollment of a failed node.
 TROUBLE_DURATION, EXTENSION_INTERVAL, NETWORK_DELAY = 5.0, 0.2, 0.3
-# A busy machine can stop a holder for its TTL, too. But a node that waits for another loses locks in each trial.
-TRIALS_MAX = 3
 FLOOD_CONNECTIONS, FLOOD_PIPELINE, FLOOD_KEYS = 4, 200, 10
 
 
@@ -27,11 +26,11 @@ FLOOD_CONNECTIONS, FLOOD_PIPELINE, FLOOD_KEYS = 4, 200, 10
 @pytest.mark.parametrize("setup", ["log", "postgres"])
 @pytest.mark.turns("setup")
 async def test_holders_keep_short_locks_while_another_node_is(servers: Servers, setup: Setup, trouble: Trouble) -> None:
-    for _ in range(TRIALS_MAX):
+    async def trial() -> None:
         async with servers.cleanup:
-            if await are_locks_kept(servers, setup, trouble):
-                return
-    pytest.fail("a holder has lost its lock in each trial")
+            assert await are_locks_kept(servers, setup, trouble)
+
+    await repeat_after_stall(trial)
 
 
 async def are_locks_kept(servers: Servers, setup: Setup, trouble: Trouble) -> bool:

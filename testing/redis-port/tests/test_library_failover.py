@@ -4,18 +4,20 @@ import time
 
 import pytest
 
-from harness.waiting import LIMIT, log, wait_until
+from harness.waiting import LIMIT, wait_until
 from library_failover import Fault, drained, find_master, killed, prepare_sentinels, silent, start_with_sentinels
 from lock_libraries import LONG_TTL, Library, LibraryClient
+from machine_stalls import repeat_after_stall
 from resp import repeat_until_answered
 from roster import wait_for_master
 from servers import Servers, Tenure
 
 pytestmark = pytest.mark.also_beside
 
-EXAMPLE_ATTEMPTS_MAX = 5
 # Seconds. The least that the manual recommends.
 FAILOVER_TTL = 30
+# Seconds for which the Sentinels can name a node by its enrollment from before a crash.
+OLD_ENROLLMENT_MAX = 5
 
 
 @pytest.mark.parametrize("fault", [killed, drained, pytest.param(silent, marks=pytest.mark.all_libraries)])
@@ -37,6 +39,33 @@ async def test_holder_keeps_its_lock_when_its_node_fails(servers: Servers, libra
     await check_and_release(library, holder, tenure, token)
 
 
+@pytest.mark.turns("library")
+async def test_holder_keeps_its_lock_when_its_killed_master_restarts_at_once(
+    servers: Servers, library: Library
+) -> None:
+    """The node returns before its old enrollment has ended, so the master can change more than once."""
+    tenure = await servers.three_nodes()
+    holder = await start_with_sentinels(servers, library, tenure)
+    assert await holder.acquire("job")
+    [token] = await tenure.cluster.tokens(library.path("job"))
+    master = await find_master(servers, tenure)
+    master.kill()
+    master.spawn()
+    await wait_until(f"node {master.number} is ready", master.is_ready)
+    settled_at = time.monotonic() + OLD_ENROLLMENT_MAX
+
+    async def is_held_until_settled() -> bool:
+        if library.has_extension:
+            assert await holder.repeat_after_errors(f"extend {LONG_TTL * 1000}") == "extended"
+        await check_held(library, tenure, token)
+        return time.monotonic() > settled_at
+
+    await wait_until("the old enrollment has ended", is_held_until_settled)
+    other = await start_with_sentinels(servers, library, tenure)
+    assert not await other.acquire("job")
+    await check_and_release(library, holder, tenure, token)
+
+
 @pytest.mark.all_libraries
 async def test_holder_keeps_its_lock_when_its_server_over_a_database_is_killed(
     servers: Servers, library: Library
@@ -54,10 +83,7 @@ async def test_holder_keeps_its_lock_when_its_server_over_a_database_is_killed(
 @pytest.mark.libraries(where=lambda library: library.hides_failover)
 @pytest.mark.turns("library")
 async def test_example_keeps_its_lock_while_its_node_is_killed(servers: Servers, library: Library) -> None:
-    for _ in range(EXAMPLE_ATTEMPTS_MAX):
-        if await has_example_ended_within_its_ttl(servers, library):
-            return
-    pytest.fail("each failover took longer than the TTL of the example")
+    await repeat_after_stall(lambda: kill_master_during_example(servers, library))
 
 
 @pytest.mark.libraries(where=lambda library: library.hides_failover)
@@ -109,22 +135,15 @@ async def check_and_release(library: Library, holder: LibraryClient, tenure: Ten
     assert await tenure.cluster.tokens(library.path("job")) == []
 
 
-async def has_example_ended_within_its_ttl(servers: Servers, library: Library) -> bool:
-    """Examples have TTLs of a few seconds. A run that loses its lock after more time than that shows nothing."""
+async def kill_master_during_example(servers: Servers, library: Library) -> None:
     tenure = await servers.three_nodes()
     cluster, name = tenure.cluster, library.path("example")
     client = await start_with_sentinels(servers, library, tenure)
     master = await find_master(servers, tenure)
-    sent = time.monotonic()
     assert await client.ask("example") == "working"
     before = await cluster.tokens(name)
+    assert len(before) == 1
     master.kill()
-    after = await cluster.tokens(name)
-    reply = await client.ask("continue")
-    is_kept = len(before) == 1 and after == before and reply == "done"
-    log("suite", f"tokens {before}, then {after}")
-    if not is_kept and library.may_example_have_expired(sent):
-        return False
-    assert is_kept
+    assert await cluster.tokens(name) == before
+    assert await client.ask("continue") == "done"
     assert await cluster.tokens(name) == []
-    return True
