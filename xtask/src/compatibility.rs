@@ -12,7 +12,7 @@ use std::path::Path;
 use crate::pytest::Pytest;
 use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool};
 use crate::{Outcome, rust_tests, soak, torture};
-use baseline::{Baseline, EARLIER_RELEASE, EARLY_BUILD, RELEASE, SUITE};
+use baseline::{Baseline, EARLY_BUILD, FORMAT_8_RELEASE, FORMAT_9_RELEASE, RELEASE, SUITE};
 
 pub(crate) const TOOLS: &[Tool] =
     &[Tool::Program("git", "git"), GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool::PythonVenv];
@@ -34,8 +34,8 @@ struct Part {
     baselines: &'static [&'static str],
 }
 
-const RECENT: &[&str] = &[RELEASE, EARLIER_RELEASE];
-const ALL: &[&str] = &[RELEASE, EARLIER_RELEASE, EARLY_BUILD];
+const RECENT: &[&str] = &[RELEASE, FORMAT_9_RELEASE, FORMAT_8_RELEASE];
+const ALL: &[&str] = &[RELEASE, FORMAT_9_RELEASE, FORMAT_8_RELEASE, EARLY_BUILD];
 
 const PARTS: &[Part] = &[
     Part { name: "drivers", check: drivers::test, is_quick: true, baselines: RECENT },

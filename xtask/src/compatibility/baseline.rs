@@ -11,9 +11,11 @@ use crate::step::{at, cargo, program_path, read_output, remove_directory, run_co
 pub(super) const SUITE: &str = "testing/compatibility";
 
 /// The last release.
-pub(super) const RELEASE: &str = "d57079c4fec183e86dd9b646fe7ef7aa994ab3f3";
+pub(super) const RELEASE: &str = "082fba21a6cd94c28727041b92d7762c441564b0";
+/// The last release with format version 9.
+pub(super) const FORMAT_9_RELEASE: &str = "d57079c4fec183e86dd9b646fe7ef7aa994ab3f3";
 /// The last release with format version 8.
-pub(super) const EARLIER_RELEASE: &str = "815a5ace98fc34aeb1a393d270b1040412da3bc3";
+pub(super) const FORMAT_8_RELEASE: &str = "815a5ace98fc34aeb1a393d270b1040412da3bc3";
 /// The last build with format version 4.
 pub(super) const EARLY_BUILD: &str = "fff79699daa09ffa7ee597eed9d1033491985596";
 
