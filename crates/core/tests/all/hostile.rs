@@ -8,7 +8,7 @@ use tenure_core::*;
 
 use crate::backend::{Backend, Storage};
 use crate::commands::{Focus, Generator, Plan};
-use crate::search::{Failure, search};
+use crate::search::{Failure, cases, search};
 
 #[test]
 fn no_command_makes_the_machine_panic() {
@@ -18,7 +18,7 @@ fn no_command_makes_the_machine_panic() {
         Focus::ALL.map(|focus| (Plan { storage, focus, is_hostile: true }, format))
     });
     let kinds = Vec::from_iter(kinds);
-    search(2 * kinds.len() as u64, |case, seeds| {
+    search(&cases(2 * kinds.len() as u64, &[]), |case, seeds| {
         let (plan, format) = kinds[case as usize % kinds.len()];
         let (mut backend, mut generator) =
             (Backend::new(plan.storage, format), Generator::new(plan));

@@ -11,9 +11,10 @@ use crate::backend::Storage;
 use crate::commands::{Focus, Generator, NAMES, Plan, name};
 use crate::hostile::fits;
 use crate::naive::{Naive, Views, answer_text, outcome_text};
-use crate::search::{Failure, search};
+use crate::search::{Failure, cases, search};
 
 const CASES: u64 = 400;
+const FAILED_BEFORE: &[u64] = &[125, 141, 456];
 
 /// The machine, its restarted twin and the model, with what has happened so far.
 struct Run {
@@ -46,13 +47,18 @@ fn machine_gives_the_answers_of_the_naive_model_to_every_command() {
     let missing_answers = include_str!("properties/answers.txt").lines().collect();
     let (variants, accepted) = Default::default();
     let reach = RefCell::new(Reach { missing_answers, variants, accepted });
-    search(CASES, |case, seeds| {
+    let cases = cases(CASES, FAILED_BEFORE);
+    search(&cases, |case, seeds| {
         let (mut run, reach) = (Run::new(case), &mut *reach.borrow_mut());
         let result = seeds.iter().try_for_each(|seed| run.step(*seed, reach));
         reach.variants.extend(run.generator.variants.take());
         let log = run.batches.iter().map(|batch| format!("{batch:?}"));
         result.map_err(|finding| Failure { log: log.collect(), finding })
     });
+    // Other cases can miss a rare answer by chance.
+    if !(0..CASES).all(|case| cases.contains(&case)) {
+        return;
+    }
     let Reach { missing_answers, variants, accepted } = reach.into_inner();
     assert_eq!(missing_answers, [""; 0], "no answer contains these");
     let unreached = Vec::from_iter(variants.difference(&accepted));

@@ -37,6 +37,11 @@ impl Ids {
         }
     }
 
+    /// The handle of a session in the built-in storage.
+    pub(super) fn handle(&self, id: SessionId) -> Option<SessionHandle> {
+        self.sessions.get(&id).map(|&(secret, _)| SessionHandle { id, secret })
+    }
+
     pub(super) fn translate(&self, command: &mut Command) {
         match command {
             Command::Acquire(it) => self.request(Some(&mut it.life), &mut it.request),

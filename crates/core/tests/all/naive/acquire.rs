@@ -228,9 +228,14 @@ impl Naive {
     ) -> Result<Option<TicketId>, String> {
         let Some(requester) = requester else { return Ok(None) };
         for want in &request.wants {
-            let held = self.holders(&want.name);
-            let own = held.iter().find(|(_, id, _)| self.owner_of(self.ticket(*id)) == *requester);
-            let Some((token, id, claim)) = own else { continue };
+            let mut own = self.holders(&want.name);
+            let holders = own.len();
+            own.retain(|(_, id, _)| self.owner_of(self.ticket(*id)) == *requester);
+            // Of several grants, the machine finds the first by ticket or by token, whichever of its lists is shorter.
+            if own.first().is_some_and(|(_, id, _)| self.grants_of_owner(*id).len() <= holders) {
+                own.sort_by_key(|(_, id, _)| *id);
+            }
+            let Some((token, id, claim)) = own.first() else { continue };
             let covers =
                 *claim == want.claim || (*claim == Claim::Exclusive && want.claim == Claim::Shared);
             let alone = request.wants.len() == 1 && self.ticket(*id).parts.len() == 1;

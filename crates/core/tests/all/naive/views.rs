@@ -11,7 +11,7 @@ use crate::commands::{KEYS, NAMES, name, receipts};
 #[derive(Debug, PartialEq)]
 pub(crate) struct Views {
     locks: [ShownLock; NAMES.len()],
-    /// The locks that the list of jobs shows, if they were ever granted.
+    /// The list of locks, filtered for jobs.
     job_locks: Vec<LockName>,
     jobs: Vec<ShownJob>,
     tables: Vec<(TableName, Vec<RowView>)>,
@@ -77,11 +77,7 @@ impl Views {
         );
         Views {
             locks: NAMES.map(|it| ShownLock::of(machine, &name(it))),
-            job_locks: job_locks
-                .into_iter()
-                .map(|lock| lock.name)
-                .filter(|it| ShownLock::of(machine, it).was_granted())
-                .collect(),
+            job_locks: job_locks.into_iter().map(|lock| lock.name).collect(),
             jobs: jobs.collect(),
             tables: tables.collect(),
             keys: machine.keys(),
@@ -93,10 +89,6 @@ impl Views {
 }
 
 impl ShownLock {
-    fn was_granted(&self) -> bool {
-        !self.holders.is_empty() || !self.history.is_empty()
-    }
-
     fn of(machine: &Machine, name: &LockName) -> Self {
         let LockView {
             holders, mut queue, opens_in, history, last_run, purpose, job_due_from, ..
@@ -118,10 +110,11 @@ impl Naive {
         jobs.sort_by_key(|job| job.name.clone());
         Views {
             locks: NAMES.map(|it| self.shown_lock(&name(it))),
+            // A start that is skipped creates its job, but no lock.
             job_locks: NAMES
                 .map(name)
                 .into_iter()
-                .filter(|it| is_job(it) && self.shown_lock(it).was_granted())
+                .filter(|it| self.lock(it).is_some() && is_job(it))
                 .collect(),
             jobs,
             tables: self.shown_tables(),
