@@ -14,13 +14,9 @@ use crate::{Outcome, scratch, tools, turn};
 use parts::{Part, Stage};
 use passes::Passes;
 
-/// The processor time for each plan of the simulation, with the quick build and with the full one.
-const QUICK_PLAN_SECONDS: f32 = 0.5;
-const PLAN_SECONDS: f32 = 7.0;
-
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Level {
-    /// Needs only Rust and a C compiler.
+    /// Needs only Rust, a C compiler and the basic programs of Linux.
     Test,
     /// What every change must pass.
     #[default]
@@ -41,12 +37,12 @@ struct Selection<'a> {
     names: Vec<&'a str>,
 }
 
-/// Runs [`Level::Test`] with a small build of its own. Needs no git.
+/// Runs [`Level::Test`] with a small build of its own, and only with fixed seeds. Needs no git and no root.
 pub(crate) fn test(root: &Path) -> Outcome {
-    let (started, turn) = (Instant::now(), turn::current(root)?);
-    let programs = rust_tests::build_quickly(root)?;
-    let parts = parts::rust(Level::Test, programs, turn, QUICK_PLAN_SECONDS)?;
-    run_parts(Level::Test, parts, started, turn, |_, _| ())
+    let started = Instant::now();
+    tools::provide(&parts::tools(Level::Test))?;
+    let parts = parts::rust(Level::Test, rust_tests::build_quickly(root)?, 0)?;
+    run_parts(Level::Test, parts, started, |_, _| ())
 }
 
 /// Runs a level with the build of the whole workspace. Arguments: `[--all] [--since COMMIT] [--continue] [NAME…]`.
@@ -56,7 +52,9 @@ pub(crate) fn run(root: &Path, level: Level, arguments: &[&str]) -> Outcome {
     let changed = since.map(|commit| inputs::changed_since(root, commit)).transpose()?;
     let mut passes = Passes::read(root)?;
     tools::provide(&parts::tools(level))?;
-    let mut parts = parts::rust(level, rust_tests::build(root)?, turn, PLAN_SECONDS)?;
+    let programs = rust_tests::build(root)?;
+    let mut parts = parts::with_new_seeds(&programs, turn);
+    parts.extend(parts::rust(level, programs, turn)?);
     parts.extend(parts::others(root, level));
     let known = Vec::from_iter(parts.iter().map(|part| part.job.name.as_str())).join("\n  ");
     if let Some(name) = names.iter().find(|name| !known.contains(*name)) {
@@ -70,7 +68,11 @@ pub(crate) fn run(root: &Path, level: Level, arguments: &[&str]) -> Outcome {
             && !(continues && passes.has_passed(&job.name))
     });
     println!("{} of {all} jobs have to run.", parts.len());
-    run_parts(level, parts, started, turn, |job, has_passed| passes.record(job, has_passed))
+    println!("{}={turn} chooses the seeds and scenarios.", turn::VARIABLE);
+    for part in &mut parts {
+        part.job.command.env(turn::VARIABLE, turn.to_string());
+    }
+    run_parts(level, parts, started, |job, has_passed| passes.record(job, has_passed))
 }
 
 /// Installs what `ci` needs.
@@ -82,17 +84,14 @@ fn run_parts(
     level: Level,
     mut parts: Vec<Part>,
     started: Instant,
-    turn: usize,
     record: impl Fn(&str, bool) + Sync,
 ) -> Outcome {
-    println!("{}={turn} chooses the seeds and scenarios.", turn::VARIABLE);
     let scratch = scratch::create_in_memory()?;
     let runner = Runner::new(if level == Level::Test { "test" } else { "ci" }, parts.len())?;
     print_times(started, "tools and build");
     let mut queue = |stage, at_once| {
         let parts = parts.extract_if(.., |part| part.stage == stage);
-        let jobs = parts.map(|Part { mut job, .. }| {
-            job.command.env(turn::VARIABLE, turn.to_string());
+        let jobs = parts.map(|Part { job, .. }| {
             job.with_scratch(scratch.as_ref().filter(|_| stage == Stage::SideBySide))
         });
         Queue { jobs: jobs.collect(), at_once }

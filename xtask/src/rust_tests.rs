@@ -13,9 +13,17 @@ use serde_json::Value;
 use crate::Outcome;
 use crate::jobs::{IS_BUILT, Job};
 use crate::step::{cargo, command_line};
-use crate::tools::{self, LIBSECCOMP, OPENSSL, Tool};
+use crate::tools::{self, LIBSECCOMP, OPENSSL, Tool, toolchain};
 
-/// What the tests need, besides the program.
+/// What the main tests need. These are only named if they are missing, so that nothing asks for root.
+pub(crate) const MAIN_TOOLS: &[Tool] = &[
+    toolchain(&["bash", "--version"], (4, 0), "bash 4 or newer"),
+    toolchain(&["setpriv", "--version"], (2, 33), "setpriv of util-linux 2.33 or newer"),
+    toolchain(&["setsid", "--version"], (2, 0), "setsid of util-linux"),
+    toolchain(&["env", "--default-signal", "--version"], (0, 0), "env of coreutils 8.31 or newer"),
+];
+
+/// What the other tests need, besides the program.
 pub(crate) const TOOLS: &[Tool] = &[
     Tool::Database("cassandra"),
     Tool::Database("etcd"),
@@ -47,6 +55,9 @@ pub(crate) const QUICK_PACKAGES: [&str; 8] = [
     "tenure-server",
     SIMULATION,
 ];
+
+/// It needs more than the 4,096 open files that some systems allow.
+const MANY_FILES_TEST: &str = "::ten_thousand_idle_connections";
 
 const INCREMENTAL: &str = "CARGO_INCREMENTAL";
 
@@ -126,6 +137,7 @@ impl TestProgram {
         QUICK_PACKAGES.contains(&self.package.as_str())
             && self.is_integration_test()
             && !test.split("::").any(|module| module == "databases")
+            && !test.contains(MANY_FILES_TEST)
             && (self.package != "tenure-cli" || test.starts_with("lock::"))
     }
 

@@ -20,7 +20,7 @@ pub(crate) enum Tool {
     Database(&'static str),
     /// The module `venv` of `python3`, which Debian has in a package of its own.
     PythonVenv,
-    /// A program of which Debian 12 has no suitable version.
+    /// A program that the user has to install.
     Toolchain(Toolchain),
     /// The rights of root, directly or by `sudo`.
     Root,
@@ -106,7 +106,8 @@ fn output_of(command: &[&str]) -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-const fn toolchain(
+/// A program that is named if it is missing, and never installed. `command` prints its version.
+pub(crate) const fn toolchain(
     command: &'static [&'static str],
     version_min: (u32, u32),
     description: &'static str,

@@ -17,6 +17,10 @@ use crate::{
 
 /// More than a plan runs, so that no two turns share a seed.
 const SEEDS_PER_TURN: usize = 1_000_000;
+/// The processor time for the new seeds of each plan of the simulation.
+const PLAN_SECONDS: u32 = 5;
+/// The tests of the rules that get new cases with each turn, and how many.
+const RULE_SEARCHES: [(&str, usize); 2] = [("properties", 200), ("both_backends::random", 50)];
 const TIME_LIMIT_WITH_ALL: Duration = Duration::from_hours(3);
 
 /// Costly Rust tests, by the beginning of their names. `ci` runs one in [`TURNS`] of them. Each driver passes its
@@ -95,6 +99,7 @@ const ALL: &[(&str, &str)] = &[
 
 pub(super) fn tools(level: Level) -> Vec<Tool> {
     let ci = [
+        rust_tests::MAIN_TOOLS,
         rust_tests::TOOLS,
         python::TOOLS,
         clients::TOOLS,
@@ -111,18 +116,38 @@ pub(super) fn tools(level: Level) -> Vec<Tool> {
         torture::NETWORK_TOOLS,
     ];
     match level {
-        Level::Test => Vec::new(),
+        Level::Test => rust_tests::MAIN_TOOLS.to_vec(),
         Level::Ci => ci.concat(),
         Level::All => [ci.concat(), more.concat()].concat(),
     }
 }
 
-/// The parts that run the test programs. Each plan of the simulation gets `seconds`.
+/// The parts that search with seeds which no other turn has.
+pub(super) fn with_new_seeds(programs: &[TestProgram], turn: usize) -> Vec<Part> {
+    let (first, mut parts) = (turn * SEEDS_PER_TURN, Vec::new());
+    for program in programs {
+        let mut add = |mut job: Job| {
+            job.name += " with new seeds";
+            parts.push(Part { job, stage: Background, sources: program.sources() });
+        };
+        if program.is_simulation() {
+            add(simulation(program, first, PLAN_SECONDS));
+        } else if program.package == "tenure-core" && program.is_integration_test() {
+            for (test, count) in RULE_SEARCHES {
+                let mut job = Job { name: format!("tenure-core {test}"), ..program.job() };
+                job.command.arg(test).env("TENURE_CASES", format!("{first}..{}", first + count));
+                add(job);
+            }
+        }
+    }
+    parts
+}
+
+/// The parts that run the test programs, with fixed seeds.
 pub(super) fn rust(
     level: Level,
     mut programs: Vec<TestProgram>,
     turn: usize,
-    seconds: f32,
 ) -> Result<Vec<Part>, String> {
     // Long jobs first, so that none of them runs alone at the end.
     programs.sort_by_key(|program| (!program.is_integration_test(), program.package.clone()));
@@ -130,12 +155,7 @@ pub(super) fn rust(
     for program in programs {
         let part = |stage, job| Part { job, stage, sources: program.sources() };
         if program.is_simulation() {
-            let mut job = Job { name: "simulation".to_owned(), ..program.job() };
-            // The tests that end so look for injected bugs, which takes all seeds.
-            job.command.args(["--skip", "_found", "--show-output"]);
-            job.command.env("TENURE_SIM_SECONDS", seconds.to_string());
-            job.command.env("TENURE_SIM_FIRST_SEED", (turn * SEEDS_PER_TURN).to_string());
-            parts.push(part(Background, job));
+            parts.push(part(Background, simulation(&program, 0, 0)));
             continue;
         }
         let (main, mut others): (Vec<_>, Vec<_>) =
@@ -195,6 +215,16 @@ pub(super) fn others(root: &Path, level: Level) -> Vec<Part> {
         parts.extend(ALL.iter().map(|(command, sources)| long(Job::xtask(command), sources)));
     }
     parts
+}
+
+/// Each plan runs for `seconds`, but at least one seed, and until its frequent events have happened.
+fn simulation(program: &TestProgram, first_seed: usize, seconds: u32) -> Job {
+    let mut job = Job { name: "simulation".to_owned(), ..program.job() };
+    // The tests that end so look for injected bugs, which takes all seeds.
+    job.command.args(["--skip", "_found", "--show-output"]);
+    job.command.env("TENURE_SIM_SECONDS", seconds.to_string());
+    job.command.env("TENURE_SIM_FIRST_SEED", first_seed.to_string());
+    job
 }
 
 fn take_turn(tests: &mut Vec<String>, turn: usize) {

@@ -173,8 +173,8 @@ async fn inject_fault(nodes: &mut Nodes, random: &mut Random, logs: &Logs) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locks_stay_exclusive_and_outcomes_true_under_fault_injection() {
     let seconds = std::env::var("TENURE_BAD_SECONDS").map_or(FAULT_SECONDS, |s| s.parse().unwrap());
-    let seed = std::env::var("TENURE_SEED").map_or_else(|_| rand(), |seed| seed.parse().unwrap());
-    println!("TENURE_SEED={seed}");
+    let seed = std::env::var("TENURE_TURN").map_or(0, |turn| turn.parse().unwrap());
+    println!("TENURE_TURN={seed}");
     let mut nodes = Nodes::start(3).await;
     let logs = Arc::new(Mutex::new([1, 2, 3].map(|id| nodes.log(id).clone()).to_vec()));
     let observed = Arc::new(Mutex::new(Observations::default()));
@@ -196,8 +196,4 @@ async fn locks_stay_exclusive_and_outcomes_true_under_fault_injection() {
     println!("{granted} granted, {not_executed} not executed, {unknown} unknown");
     assert!(left.is_empty(), "reported as not executed, but held: {left:?}");
     assert!(*granted >= GRANTS_MIN, "only {granted} grants: the test did not run");
-}
-
-fn rand() -> u64 {
-    std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_micros() as u64
 }
