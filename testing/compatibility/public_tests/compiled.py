@@ -32,7 +32,7 @@ def remove_from_java(project: Path) -> list[str]:
     tests.with_name("tenure").rename(tests)
     for path in tests.glob("*.java"):
         text = path.read_text().replace("package tenure;\n", "package baseline;\n\nimport tenure.*;\n", 1)
-        path.write_text(text.replace(*JAVA_BUILDERS))
+        path.write_text(text.replace(*JAVA_BUILDERS).replace("src/test/java/tenure/", "src/test/java/baseline/"))
     shutil.copy(ADAPTERS / "Response.java", tests)
     return remove_until_it_compiles(["mvn", "--batch-mode", "--quiet", "test-compile"], project, "    ")
 
