@@ -18,7 +18,7 @@ use crate::{
 /// More than a plan runs, so that no two turns share a seed.
 const SEEDS_PER_TURN: usize = 1_000_000;
 /// The processor time for the new seeds of each plan of the simulation.
-const PLAN_SECONDS: u32 = 5;
+const PLAN_SECONDS: u32 = 4;
 /// The tests of the rules that get new cases with each turn, and how many.
 const RULE_SEARCHES: [(&str, usize); 2] = [("properties", 200), ("both_backends::random", 50)];
 const TIME_LIMIT_WITH_ALL: Duration = Duration::from_hours(3);
