@@ -96,7 +96,7 @@ async fn connect_and_install(url: &str) -> Result<(), NotInstalled> {
             let mut connection = opened.map_err(|error| failed(error).with_tls_advice(&url))?;
             let marks = SchemaChange::NewTable("tenure_marks".into());
             if let Some(why) = connection.check_publications(&marks).await.map_err(failed)? {
-                let remedy = "run the SQL of --show on each subscriber, and then here";
+                let remedy = "run the SQL of --show on each subscriber and then here, and refresh the subscriptions";
                 return Err(NotInstalled::Refused(format!("{why}: {remedy}").into()));
             }
             install_in::<sqlx::Postgres>(connection).await

@@ -25,7 +25,7 @@ const BLOCKS_WRITERS: &str = "it has a FULLTEXT index, so the server copies the 
 const NEEDS_SUPER: &str = "its changes are recorded by triggers, which this user may not create while the server writes a binary log. Nothing was \
      changed: set log_bin_trust_function_creators=1 on the server, or run the statements that `tenure rowlock migrate` \
      prints without --apply as a user with the privilege SUPER";
-const CHANGE_SUBSCRIBERS: &str = "run the statements that `tenure rowlock migrate` prints without --apply, first on each subscriber and then here";
+const CHANGE_SUBSCRIBERS: &str = "run the statements that `tenure rowlock migrate` prints without --apply, first on each subscriber and then here, and refresh the subscriptions";
 
 /// Statements that are run one after the other.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -89,6 +89,9 @@ fn variable_warnings(url: &StoreUrl, environment: Environment<'_>) -> impl Itera
         };
         let remedy = if is_supported {
             format!("write `{option}={value}` in the URL, or unset the variable")
+        } else if option == "service" {
+            "Tenure reads no service file, so write its host, database and `sslmode` in the URL"
+                .into()
         } else {
             "Tenure does not support it, so unset it if the URL is secure enough".into()
         };

@@ -106,6 +106,8 @@ fn published_schema_gets_no_table_that_its_subscriber_lacks() {
     source.assert_unaffected(GUARD);
     source.sql("SELECT tenure_guard('a', 1)");
     source.assert_replicates("sale", &subscriber);
+    subscriber.sql(&format!("ALTER SUBSCRIPTION {} REFRESH PUBLICATION", source.0));
+    eventually("the mark arrives", || !subscriber.sql("TABLE tenure_marks").trim().is_empty());
 }
 
 #[test]

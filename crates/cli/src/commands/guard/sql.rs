@@ -44,7 +44,7 @@ pub(crate) struct SqlGuardArgs {
 /// Installs or shows it.
 pub(super) fn run(arguments: &SqlGuardArgs, global: &Global) -> Result<(), Failure> {
     let Some(script) = sql::script(&arguments.url) else {
-        return Err(Failure::usage("the URL begins with postgres:, mysql: or sqlite:"));
+        return Err(Failure::usage("the URL must begin with postgres:, mysql: or sqlite:"));
     };
     let out = Output::new(global.json, global.quiet, global.verbose);
     if arguments.show {
