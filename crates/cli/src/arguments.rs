@@ -8,6 +8,8 @@ use clap::{ArgAction, Args, ValueHint};
 use tenure_api::Seconds;
 use tenure_core::{LockName, Note, Permits, Prefix, Reason, Token, Weight};
 
+use crate::failure::Failure;
+
 /// Marks arguments that are names of locks, for which clap has no hint of its own. Completion scripts replace it.
 pub(crate) const LOCK_NAMES: ValueHint = ValueHint::Username;
 
@@ -66,8 +68,17 @@ pub(crate) struct Names {
 
 impl Names {
     /// All names, in the order of the command line if all are given in the same way.
-    pub(crate) fn all(self) -> Vec<LockName> {
-        [self.names, self.named].concat()
+    pub(crate) fn all(self, mode: Mode) -> Result<Vec<LockName>, Failure> {
+        // A list in one word would be a lock of its own, and protect no member.
+        if let ([name], []) = (&self.names[..], &self.named[..])
+            && mode.any
+            && name.as_str().contains([' ', ','])
+        {
+            return Err(Failure::usage(format!(
+                "`{name}` is one name (give --any each member as an argument of its own, or use --name)"
+            )));
+        }
+        Ok([self.names, self.named].concat())
     }
 }
 

@@ -101,7 +101,7 @@ pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
         conflict: Exit::Given(arguments.conflict),
         ..AcquireOptions::default()
     };
-    let names = arguments.names.all();
+    let names = arguments.names.all(arguments.mode)?;
     connection.run(async |connection| {
         let out = connection.out();
         let act = async |tenure: &Tenure, signals: &mut Signals| {
