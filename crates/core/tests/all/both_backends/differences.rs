@@ -41,6 +41,10 @@ impl Differences {
             }
             Command::Acquire(acquire) => self.adapt_acquire(machine, acquire)?,
             Command::Resize(resize) => drop(self.resized.insert(resize.name.clone())),
+            // 2: the interval of an adopted run comes from its delay, which may have lasted longer.
+            Command::Job(job) if matches!(job.action, job::JobAction::Adopt) => {
+                (!machine.lock(&job.name).opens_in.is_zero()).then_some(())?;
+            }
             // 3
             Command::Job(job) => {
                 if let job::JobAction::Finish(finish) = &job.action {
