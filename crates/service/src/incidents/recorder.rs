@@ -128,7 +128,8 @@ impl IncidentRecorder {
         for (count, lock) in (1..).zip(&locks) {
             if status.ready
                 && lock.longest_wait >= Some(wait_min)
-                && let Ok(chain) = service.wait_chain(&self.identity, &lock.name).await
+                && let Ok(current) = service.backend.lock(&lock.name).await
+                && let Ok(chain) = service.observed_wait_chain(&self.identity, current).await
             {
                 let waiters = lock.queue_length.saturating_sub(lock.standby);
                 self.roots.lock().add(&lock.name, &chain, waiters, today());

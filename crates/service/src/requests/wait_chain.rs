@@ -29,15 +29,23 @@ impl Service {
         name: &'a LockName,
     ) -> BoxFuture<'a, Result<WaitChain, Error>> {
         Box::pin(async move {
-            let (steps, followed) = (Vec::new(), BTreeSet::new());
-            let mut search =
-                ChainSearch { service: self, identity, steps, followed, locks_read: 1 };
             let lock = self.backend.lock(name).await?;
             // A holder may have begun to wait at another server. If this fails, the chain shows what is known here.
             let _ = self.backend.catch_up().await;
-            search.follow_lock(lock, 0, None).await?;
-            Ok(WaitChain { steps: search.steps })
+            self.observed_wait_chain(identity, lock).await
         })
+    }
+
+    /// The wait chain by the waits that this server has observed so far. That costs a database much less than catching up.
+    pub(crate) async fn observed_wait_chain(
+        &self,
+        identity: &Identity,
+        lock: LockView,
+    ) -> Result<WaitChain, Error> {
+        let (steps, followed) = (Vec::new(), BTreeSet::new());
+        let mut search = ChainSearch { service: self, identity, steps, followed, locks_read: 1 };
+        search.follow_lock(lock, 0, None).await?;
+        Ok(WaitChain { steps: search.steps })
     }
 }
 
@@ -107,3 +115,6 @@ fn is_within_session(wait: &HolderWait, lock: &LockView) -> bool {
     wait.link == WaitLink::Session
         && lock.holders.iter().any(|held| held.holder.session == wait.session)
 }
+
+#[cfg(all(test, feature = "database", feature = "log"))]
+mod tests;
