@@ -19,7 +19,10 @@ pub enum OpenError {
         found: FormatVersion,
     },
     /// The records in the database were not written by Tenure. Nothing was changed.
-    #[error("the database contains records that this version of Tenure cannot read: {why}")]
+    #[error(
+        "the database contains records that this version of Tenure cannot read: {why}; check \
+         the URL, or use an empty database"
+    )]
     Foreign {
         /// What is wrong.
         why: String,

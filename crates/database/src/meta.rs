@@ -67,7 +67,8 @@ impl Context {
                 return Ok(());
             }
             if is_last_attempt {
-                let why = format!("each write of the record `{META}` conflicts");
+                let why =
+                    format!("other processes keep changing Tenure's record `{META}`; try again");
                 return Err(StoreError::Unavailable(why).into());
             }
         }

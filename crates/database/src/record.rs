@@ -21,11 +21,15 @@ const WRITERS_MAX: usize = 16;
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BadRecord {
     #[error(
-        "the record has format version {found}, this program reads up to {}",
+        "the record has format version {found}, but this program reads up to {}: upgrade \
+         Tenure on this machine",
         FormatVersion::LATEST
     )]
     Newer { found: FormatVersion },
-    #[error("the record does not begin with a format version")]
+    #[error(
+        "the record is damaged, or was not written by Tenure: it does not begin with a \
+         format version"
+    )]
     Foreign,
     #[error("the record cannot be read: {0}")]
     Unreadable(#[from] postcard::Error),

@@ -89,7 +89,9 @@ impl Scheduler {
             Some(Some(slot)) => return Ok(slot),
             Some(None) => self.reached.count("database_queue", QUEUED_MAX),
             None if self.successes.load(Relaxed) == call.successes => {
-                return Err(StoreError::Unavailable("earlier requests get no response".into()));
+                return Err(StoreError::Unavailable(
+                    "it has not responded to earlier requests, so this one was not sent".into(),
+                ));
             }
             None => self.reached.count("database_calls", self.calls_max),
         }

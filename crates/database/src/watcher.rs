@@ -220,7 +220,11 @@ impl Watcher {
 
     async fn report_gap(&self) {
         self.progress.send_replace(None);
-        tracing::warn!(event = "watch_resync", "changes are missing: reading everything again");
+        tracing::warn!(
+            event = "watch_resync",
+            "this server has missed changes in the database, and reads all records again to \
+             catch up"
+        );
         // A database that always reports missing changes must not be read without a pause.
         self.context.sleep(self.context.jitter(RETRY_DELAY)).await;
     }

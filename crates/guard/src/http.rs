@@ -183,14 +183,17 @@ impl IntoResponse for Refused {
             Refused::NotAccepted(NotAccepted::Unavailable(why) | NotAccepted::Unknown(why)) => {
                 unavailable(format!("cannot check the token: {why}"))
             }
-            Refused::Busy => {
-                unavailable("a request of an earlier holder is still in progress".into())
-            }
+            Refused::Busy => unavailable(
+                "a request of an earlier holder of the lock is still in progress; try again".into(),
+            ),
             Refused::MissingToken => problem(
                 Code::ConditionRequired,
                 StatusCode::PRECONDITION_REQUIRED,
                 "Token required",
-                format!("send `{}` with the token of your lock", fenced_request::TOKEN),
+                format!(
+                    "send the header `{}` with the fencing token of your lock",
+                    fenced_request::TOKEN
+                ),
             ),
             Refused::Invalid(field, why) => bad_request(format!("`{field}` {why}")),
         }

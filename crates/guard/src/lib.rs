@@ -64,7 +64,10 @@ pub trait Fenced: Send + Sync {
 #[derive(Debug, thiserror::Error)]
 pub enum NotAccepted {
     /// A higher token was accepted, so the lock has had another holder: stop. Nothing was written.
-    #[error("token {token} of lock `{lock}` is stale: a higher one was accepted")]
+    #[error(
+        "token {token} of lock `{lock}` is stale: a higher one was accepted, so stop the \
+         work under this lock"
+    )]
     Stale {
         /// The lock.
         lock: LockName,
@@ -84,7 +87,7 @@ pub enum NotAccepted {
 #[derive(Debug, thiserror::Error)]
 pub enum NotInstalled {
     /// The URL is invalid.
-    #[error("invalid URL: {0}")]
+    #[error("invalid connection settings: {0}")]
     Url(#[source] Cause),
     /// The database rejected the user or the statement.
     #[error("rejected by the database: {0}")]

@@ -69,7 +69,7 @@ fn clients(url: &str) -> Result<(Vec<Client>, Option<StoreUrl>), Cause> {
     }
     let url = StoreUrl::for_guard(url)?;
     if url.driver != "redis" || url.hosts.is_empty() {
-        return Err("it must begin with redis:// or rediss://".into());
+        return Err("the URL must begin with redis:// or rediss://".into());
     }
     Ok((tenure_store::redis_clients(&url)?, Some(url)))
 }

@@ -96,7 +96,8 @@ async fn connect_and_install(url: &str) -> Result<(), NotInstalled> {
             let mut connection = opened.map_err(|error| failed(error).with_tls_advice(&url))?;
             let marks = SchemaChange::NewTable("tenure_marks".into());
             if let Some(why) = connection.check_publications(&marks).await.map_err(failed)? {
-                let remedy = "run the SQL of --show on each subscriber and then here, and refresh the subscriptions";
+                let remedy = "run the SQL that `tenure guard sql --show` prints, first on each \
+                    subscriber and then here, and refresh the subscriptions";
                 return Err(NotInstalled::Refused(format!("{why}: {remedy}").into()));
             }
             install_in::<sqlx::Postgres>(connection).await
@@ -114,7 +115,11 @@ async fn connect_and_install(url: &str) -> Result<(), NotInstalled> {
             install_in::<sqlx::Sqlite>(opened.map_err(|error| failed(of_file(url, error)))?).await
         }
         // The error does not show it: text without a scheme may contain a password.
-        _ => Err(NotInstalled::Url("there is no guard for its scheme".into())),
+        _ => Err(NotInstalled::Url(
+            "the URL must begin with postgres:, mysql: or sqlite:, and this program must be \
+             built with that driver"
+                .into(),
+        )),
     }
 }
 
@@ -139,7 +144,10 @@ fn of_file(url: &str, error: sqlx::Error) -> sqlx::Error {
         return error;
     }
     let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
-    let why = format!("{} does not exist: name the database that you write to", file.display());
+    let why = format!(
+        "{} does not exist: the URL must name the database that your application writes to",
+        file.display()
+    );
     sqlx::Error::Configuration(why.into())
 }
 

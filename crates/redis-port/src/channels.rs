@@ -101,7 +101,10 @@ impl Channels {
         let filters = registry.of_kind(filter.kind);
         let is_full = filter.kind == FilterKind::Pattern && filters.len() >= PATTERNS_MAX;
         if is_full && !filters.contains_key(&filter.text) {
-            return Err(Error::limit(format_args!("the node has {PATTERNS_MAX} patterns")));
+            return Err(Error::limit(format_args!(
+                "clients of this node already subscribe to {PATTERNS_MAX} patterns, the \
+                 maximum; use SUBSCRIBE, or fewer patterns"
+            )));
         }
         let subscribers = filters.entry(filter.text.clone()).or_default();
         let is_new = subscribers.insert(subscriber.connection_id, subscriber.clone()).is_none();

@@ -98,7 +98,9 @@ impl Commands {
         identity.require(Role::Read).map_err(Error::forbidden)?;
         let max = limits::LOCKS_IN_REQUEST_MAX;
         if keys.len() + self.watches.iter().map(|watch| watch.names.len()).sum::<usize>() > max {
-            return Err(Error::limit(format_args!("a connection watches at most {max} keys")));
+            return Err(Error::limit(format_args!(
+                "a connection must not WATCH more than {max} keys"
+            )));
         }
         let watch = Arc::new(Watch::new(keys.iter().map(|key| database.lock_name(key)).collect()));
         self.watches.push(watch.clone());
@@ -123,7 +125,8 @@ impl Commands {
             || queue.scripts > QUEUED_SCRIPTS_MAX
         {
             return Err(Error::limit(format_args!(
-                "a transaction has at most {QUEUED_WORDS_MAX} arguments, {QUEUED_BYTES_MAX} bytes and {QUEUED_SCRIPTS_MAX} scripts"
+                "a transaction must have at most {QUEUED_WORDS_MAX} arguments, \
+                 {QUEUED_BYTES_MAX} bytes and {QUEUED_SCRIPTS_MAX} scripts"
             )));
         }
         // A slice would keep the whole buffer of a read.

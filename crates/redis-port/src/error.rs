@@ -64,12 +64,16 @@ impl Error {
     }
 
     pub(crate) fn reserved_key(key: &[u8]) -> Self {
-        Error::unsupported(format_args!("the key '{}' is reserved for a lock library", shown(key)))
+        Error::unsupported(format_args!(
+            "the key '{}' is reserved for a lock library; use another name",
+            shown(key)
+        ))
     }
 
     pub(crate) fn shared_lock() -> Self {
         Error::unsupported(
-            "a hash or sorted set names one exclusive holder; shared locks and semaphores need a native client",
+            "a hash or sorted set must name only one holder; for \
+             shared locks and semaphores, use one of Tenure's own clients",
         )
     }
 
@@ -127,7 +131,7 @@ impl Error {
             }
             NotIdentified::Unauthenticated(why) => format!("{why}."),
         };
-        Error::Usual(format!("{code} {why} The password is an API key of Tenure"))
+        Error::Usual(format!("{code} {why} The password must be an API key of Tenure"))
     }
 
     /// The error of a script that a command has ended with this one. It must not say that `EVALSHA` is unknown: Redisson

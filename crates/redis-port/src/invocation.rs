@@ -66,7 +66,7 @@ impl Invocation {
         names.sort();
         names.dedup();
         if names.len() > NAMES_MAX {
-            return Err(Error::limit(format_args!("it has more than {NAMES_MAX} keys")));
+            return Err(Error::limit(format_args!("it must not use more than {NAMES_MAX} keys")));
         }
         // A script may select another database, or use a key as a channel. Its keys are checked when it uses them.
         if !work.is_script() {
@@ -95,7 +95,9 @@ impl Invocation {
     fn check_limits(&self, changes: &[Change]) -> Result<(), Error> {
         let longest = changes.iter().filter_map(|change| change.action.ttl()).max();
         if let Some(max) = self.identity.ttl_max.filter(|max| longest > Some(*max)) {
-            return Err(Error::limit(format_args!("the max_ttl of the API key is {max:?}")));
+            return Err(Error::limit(format_args!(
+                "the lock must have a TTL of at most {max:?}, the max_ttl of the API key"
+            )));
         }
         let acquires = changes.iter().any(|change| change.lease.is_none());
         self.exceeded_limit.clone().filter(|_| acquires).map_or(Ok(()), Err)

@@ -121,7 +121,9 @@ impl<'a> Origin<'a> {
             && changes.iter().any(|change| self.can_undo_later_write(service, change))
             && (enrollment.has_lapsed_since(self.waiting_since) || self.departure.has_happened())
         {
-            return Err(Error::unavailable("the lock has changed while the command was waiting"));
+            return Err(Error::unavailable(
+                "the lock has changed while the command was waiting; check that you still hold it",
+            ));
         }
         Ok(())
     }

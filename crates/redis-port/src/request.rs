@@ -151,11 +151,11 @@ fn malformed(why: &str) -> Error {
 }
 
 fn too_large(bytes_max: usize) -> Error {
-    Error::limit(format_args!("it has more than {} KiB", bytes_max / 1024))
+    Error::limit(format_args!("it must not have more than {} KiB", bytes_max / 1024))
 }
 
 fn too_many_words(max: usize) -> Error {
-    Error::limit(format_args!("it has more than {max} arguments"))
+    Error::limit(format_args!("it must not have more than {max} arguments"))
 }
 
 #[cfg(test)]

@@ -82,7 +82,7 @@ impl Scan {
     ) -> Result<Reply, Error> {
         if self.pattern.len() > PATTERN_BYTES_MAX {
             return Err(Error::limit(format_args!(
-                "a pattern has at most {PATTERN_BYTES_MAX} bytes"
+                "a pattern must have at most {PATTERN_BYTES_MAX} bytes"
             )));
         }
         let literal = self.pattern.split(|byte| b"*?[\\".contains(byte)).next();

@@ -42,7 +42,7 @@ impl Scripts {
     pub(crate) fn load(&self, source: &[u8]) -> Result<Arc<Script>, Error> {
         if source.len() > SCRIPT_BYTES_MAX {
             return Err(Error::script(format_args!(
-                "it has more than {} KiB",
+                "its source must not have more than {} KiB",
                 SCRIPT_BYTES_MAX / 1024
             )));
         }
@@ -51,7 +51,10 @@ impl Scripts {
             // Colliding hashes can be computed.
             return match *known.source == *source {
                 true => Ok(known),
-                false => Err(Error::script("another script has the same SHA-1")),
+                false => Err(Error::script(
+                    "another script has the same SHA-1; change its text, for example with a \
+                     comment",
+                )),
             };
         }
         let script = Arc::new(Script {

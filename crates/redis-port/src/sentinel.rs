@@ -73,7 +73,10 @@ impl SentinelState {
         };
         let (others, own_name) = (self.others(enrollments), &self.settings.name);
         let address = self.master(enrollments)?.or(local.map(address_of)).ok_or_else(|| {
-            Error::usual("Tenure has no address for a client of a Unix socket: set redis.advertise")
+            Error::usual(
+                "Tenure has no master address to report to a client of a Unix socket: set \
+                 redis.advertise on the server",
+            )
         })?;
         let master = || {
             let mut fields = describe(own_name, &address, "master");
@@ -146,7 +149,9 @@ impl SentinelState {
         if master == *own
             && enrollments.is_some_and(|it| it.current().has_lapsed_since(system_time()))
         {
-            return Err(Error::unavailable("another node may be the master by now"));
+            return Err(Error::unavailable(
+                "another node may be the master by now; ask another Sentinel",
+            ));
         }
         Ok(master)
     }

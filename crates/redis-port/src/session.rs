@@ -265,7 +265,9 @@ impl<'a> Session<'a> {
             identity => identity?,
         };
         if is_for_sentinel {
-            return Err(Error::unsupported("the channels of Sentinels need --redis-sentinel"));
+            return Err(Error::unsupported(
+                "to subscribe to the channels of Sentinels, start the server with --redis-sentinel",
+            ));
         }
         identity.require(Role::Read).map_err(Error::forbidden)?;
         self.port.check_ready()?;

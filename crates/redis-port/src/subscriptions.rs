@@ -67,7 +67,9 @@ impl<'a> Subscriptions<'a> {
         let max =
             if identity.is_some() { SUBSCRIPTIONS_MAX } else { UNAUTHENTICATED_SUBSCRIPTIONS_MAX };
         if self.filters.len() + new.len() > max {
-            return Err(Error::limit(format_args!("the connection can have {max} subscriptions")));
+            return Err(Error::limit(format_args!(
+                "this connection must not have more than {max} subscriptions"
+            )));
         }
         if self.is_empty() {
             (self.inbox, self.local_address) = (None, client.local_address());
@@ -143,7 +145,9 @@ impl<'a> Subscriptions<'a> {
             Inbox { subscriber: Arc::new(subscriber), messages, revoked }
         });
         if inbox.subscriber.identity.name != identity.name {
-            return Err(Error::forbidden("the connection has subscriptions of another API key"));
+            return Err(Error::forbidden(
+                "the connection has subscriptions of another API key; open a new connection",
+            ));
         }
         Ok(inbox.subscriber.clone())
     }
@@ -163,10 +167,12 @@ fn new_filter(kind: FilterKind, text: &[u8]) -> Result<Filter, Error> {
         FilterKind::Pattern => ("pattern", PATTERN_BYTES_MAX),
     };
     if text.len() > max {
-        return Err(Error::limit(format_args!("a {what} has at most {max} bytes")));
+        return Err(Error::limit(format_args!("a {what} must have at most {max} bytes")));
     }
     if NOTIFICATION_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) {
-        return Err(Error::unsupported("it sends no keyspace notifications or invalidations"));
+        return Err(Error::unsupported(
+            "it sends no keyspace notifications or invalidations; turn them off in the client",
+        ));
     }
     // A part of the connection's input would keep all of it in memory.
     Ok(Filter { kind, text: Bytes::copy_from_slice(text) })
@@ -175,11 +181,13 @@ fn new_filter(kind: FilterKind, text: &[u8]) -> Result<Filter, Error> {
 async fn next_publication(inbox: Option<&mut Inbox>) -> Result<(Filter, Publication), Error> {
     let Some(inbox) = inbox else { return pending().await };
     if inbox.subscriber.is_overrun.load(Relaxed) {
-        return Err(Error::limit(format_args!("the subscriber is {UNREAD_MAX} messages behind")));
+        return Err(Error::limit(format_args!(
+            "the subscriber is {UNREAD_MAX} messages behind; subscribe again, and read faster"
+        )));
     }
     tokio::select! {
         biased;
-        () = &mut inbox.revoked => Err(Error::forbidden("the subscriber's API key has ended")),
+        () = &mut inbox.revoked => Err(Error::forbidden("the subscriber's API key is no longer valid; connect again with a valid one")),
         Some(received) = inbox.messages.recv() => Ok(received),
     }
 }

@@ -179,7 +179,10 @@ impl Transaction {
             plain.or_else(|| self.position(self.database.lock_name(key).as_str().as_bytes()))
         else {
             self.absent_key = Some((self.database, Bytes::copy_from_slice(key)));
-            return Err(Error::script(format_args!("the key '{}' is not in KEYS", shown(key))));
+            return Err(Error::script(format_args!(
+                "the key '{}' is not in KEYS; pass every key that the script uses in KEYS",
+                shown(key)
+            )));
         };
         Ok(&mut self.keys[position])
     }
@@ -234,7 +237,8 @@ impl Transaction {
         let key = self.read(key)?;
         if key.stored.as_ref().is_some_and(|entry| !entry.is_own) {
             return Err(Error::forbidden(format_args!(
-                "'{}' is held with another API key or by a native client; `tenure why` shows the holder",
+                "'{}' is held with another API key or by one of Tenure's own clients; \
+                 `tenure why` shows the holder",
                 key.name
             )));
         }

@@ -149,7 +149,11 @@ impl Database {
             None => state.end(),
             Some(cursor) if cursor.0 == "0" => state.beginning(),
             Some(cursor) => Position::parse(&cursor.0).ok_or_else(|| {
-                Error::Refused(format!("`{cursor}` is not a cursor of this feed"))
+                Error::Refused(format!(
+                    "`{:.100}` is not a cursor of this table's changes: use the cursor \
+                     of an earlier change, or 0 for the beginning",
+                    cursor.0
+                ))
             })?,
         };
         Ok(Changes { sql: self.sql.clone(), feed, position })
@@ -195,7 +199,13 @@ impl Changes {
     }
 
     async fn state(&self) -> Result<FeedState, Error> {
-        let gone = || Error::Unavailable("the tables of the feed were dropped".into());
+        let gone = || {
+            Error::Unavailable(
+                "the tables that record the changes were dropped: run `tenure rowlock migrate \
+                 --changes`"
+                    .into(),
+            )
+        };
         self.feed.state(&self.sql).await?.ok_or_else(gone)
     }
 

@@ -68,9 +68,16 @@ impl Database {
     pub(crate) async fn table(&self, name: &str, id: Option<&str>) -> Result<Arc<Table>, Error> {
         let unfit = |why: &str| Error::Unfit { table: name.to_owned(), why: why.to_owned() };
         let shape = catalogue::shape(&self.sql, name).await?;
-        let shape = shape.ok_or_else(|| unfit("there is no such table"))?;
+        let shape = shape.ok_or_else(|| {
+            unfit("there is no such table: check its name, and the database in the URL")
+        })?;
         let id = id.or(shape.unique.first().map(String::as_str));
-        let id = id.ok_or_else(|| unfit("it has no unique column"))?;
+        let id = id.ok_or_else(|| {
+            unfit(
+                "it has no unique column to identify its rows: add a primary key or a unique \
+                 index on one column",
+            )
+        })?;
         let qualified_name = catalogue::qualified_name(&self.sql, name).await?;
         Ok(Arc::new(Table::new(self.sql.dialect(), name, &qualified_name, id, &shape)?))
     }

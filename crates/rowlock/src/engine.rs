@@ -142,7 +142,11 @@ impl Engine {
             return Err(Error::Dead(self.0.id.clone()));
         }
         if self.alive_for().is_zero() {
-            let why = format!("this engine has not reached the database for {:?}", self.0.ttl);
+            let why = format!(
+                "this engine has not reached the database for {:?}, so its row locks may be \
+                 lost: check the connection",
+                self.0.ttl
+            );
             return Err(Error::Unavailable(why));
         }
         Ok(())

@@ -17,7 +17,7 @@ pub enum Error {
     #[error("rejected: {0}")]
     Refused(String),
     /// The lock was lost; nothing was written. Stop the work under this lock.
-    #[error("the lock on row {id} of {table} was lost")]
+    #[error("the lock on row {id} of {table} was lost: stop the work under this lock")]
     Lost {
         /// The table.
         table: String,
@@ -25,7 +25,7 @@ pub enum Error {
         id: String,
     },
     /// This engine was silent for too long and was declared dead, which is final: register a new one.
-    #[error("the engine {0} was declared dead")]
+    #[error("the engine {0} was declared dead, and has lost its row locks: register a new engine")]
     Dead(EngineId),
     /// The table does not fit, or is not prepared; nothing was changed.
     #[error("{table}: {why}")]

@@ -78,7 +78,12 @@ impl Database {
                 rows => Some(format!("{rows} rows are held")),
             };
             if let Some(held) = held {
-                return Err(unfit(table, format!("cannot undo: {held} (see: tenure rowlock ls)")));
+                return Err(unfit(
+                    table,
+                    format!(
+                        "cannot undo: {held}; release the locks first (see: tenure rowlock ls)"
+                    ),
+                ));
             }
         }
         let bare = table.rsplit('.').next().unwrap_or(table);
@@ -132,7 +137,12 @@ impl Database {
 
     pub(crate) async fn shape(&self, table: &str) -> Result<Shape, Error> {
         let shape = catalogue::shape(&self.sql, table).await?;
-        shape.ok_or_else(|| unfit(table, "there is no such table".into()))
+        shape.ok_or_else(|| {
+            unfit(
+                table,
+                "there is no such table: check its name, and the database in the URL".into(),
+            )
+        })
     }
 }
 
@@ -200,10 +210,15 @@ fn check_relation_kind(dialect: Dialect, relation_kind: &str) -> Result<(), Stri
 fn check_column(column: &Column, kind: &str, fits: fn(&str) -> bool) -> Result<(), String> {
     let Column { name, kind: found, is_nullable, .. } = column;
     if !fits(found) {
-        return Err(format!("its column `{name}` is {found}, not {kind}: rename or change it"));
+        return Err(format!(
+            "its column `{name}` is {found}, but row locks need it to be {kind}: rename or \
+             change it"
+        ));
     }
     if !is_nullable && name == ENGINE_ID {
-        return Err(format!("its column `{name}` is NOT NULL, but a free row has none"));
+        return Err(format!(
+            "its column `{name}` is NOT NULL, but must allow NULL, which marks an unlocked row"
+        ));
     }
     Ok(())
 }

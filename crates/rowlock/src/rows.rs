@@ -244,7 +244,7 @@ impl Rows {
 }
 
 fn too_busy() -> Error {
-    Error::Unavailable("other programs write the row too often".into())
+    Error::Unavailable("other programs write the row too often; try again".into())
 }
 
 /// An attempt to lock a row. It starts when it is awaited.

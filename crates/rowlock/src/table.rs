@@ -104,9 +104,10 @@ impl Table {
         match (self.id_kind, id) {
             (IdKind::Number, SqlValue::Text(text)) => match text.parse() {
                 Ok(number) => Ok(SqlValue::Number(number)),
-                Err(_) => {
-                    Err(Error::Refused(format!("ids of {} are numbers, not `{text}`", self.name)))
-                }
+                Err(_) => Err(Error::Refused(format!(
+                    "ids of {} must be numbers, not `{text:.100}`",
+                    self.name
+                ))),
             },
             (IdKind::Text, SqlValue::Number(number)) => Ok(SqlValue::Text(number.to_string())),
             (IdKind::Uuid, SqlValue::Text(text)) => Ok(SqlValue::Text(ids::uuid(&text))),
@@ -120,7 +121,8 @@ impl Table {
         for (column, _) in values {
             if [ENGINE_ID, ATOMIC_KEY, &self.id].contains(&column.as_str()) {
                 return Err(Error::Refused(format!(
-                    "`{column}` identifies or locks the row and cannot be written"
+                    "the column `{column}` identifies or locks the row and cannot be \
+                     written: leave it out"
                 )));
             }
             if !self.casts.contains_key(column) {
@@ -211,9 +213,13 @@ pub(crate) fn id_kind(shape: &Shape, id: &str) -> Result<IdKind, String> {
         return Err(format!("it has no column `{id}`, only {}", there.join(", ")));
     };
     if !shape.unique.iter().any(|unique| unique == id) {
-        return Err(format!("`{id}` alone is not unique: name a column that is"));
+        return Err(format!(
+            "the column `{id}` alone is not unique: the id column must have a primary key or \
+             a unique index of its own"
+        ));
     }
-    let why = || format!("`{id}` is {}: it must be a whole number or a text", column.kind);
+    let why =
+        || format!("the id column `{id}` is {}, but must be a whole number or a text", column.kind);
     IdKind::from_column_type(&column.kind).ok_or_else(why)
 }
 

@@ -92,7 +92,7 @@ pub(crate) fn certificate_advice(why: &str) -> Option<&'static str> {
         return is_of_client.then_some("check the options `cert` and `key` of the URL");
     }
     if has(&["doesnotsupporttls"]) {
-        return Some("the URL or a variable demands TLS: turn it on in the database");
+        return Some("the URL or an environment variable demands TLS: turn it on in the database");
     }
     has(&["invalidpeercertificate", "invalidcertificate"]).then(|| {
         if has(&["notvalidforname"]) {
@@ -116,7 +116,7 @@ pub(crate) fn certificate_advice(why: &str) -> Option<&'static str> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WatchError {
     /// Changes are missing: read the list again, and watch from its cursor. This is the last item of the stream.
-    #[error("some changes are no longer available")]
+    #[error("some changes are no longer available: list the keys again, and watch from there")]
     Resync,
 }
 

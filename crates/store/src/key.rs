@@ -10,16 +10,16 @@ use crate::limits::KEY_BYTES_MAX;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadKey {
     /// Keys and topics must not be empty.
-    #[error("it is empty")]
+    #[error("a key or topic must not be empty")]
     Empty,
     /// It is too long.
-    #[error("it has {bytes} bytes, at most {KEY_BYTES_MAX} are allowed")]
+    #[error("a key or topic must have at most {KEY_BYTES_MAX} bytes, not {bytes}")]
     TooLong {
         /// Its size.
         bytes: usize,
     },
     /// Some databases cannot store control characters, and a line break could forge a log line.
-    #[error("it has the control character U+{0:04X}")]
+    #[error("a key or topic must not contain the control character U+{0:04X}")]
     Control(u32),
 }
 

@@ -18,9 +18,9 @@ pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 /// Refuses a value or message above the limit before it is sent.
 pub(crate) fn check_size(value: Option<&Bytes>, bytes_max: usize) -> Result<(), StoreError> {
     match value.map(Bytes::len) {
-        Some(bytes) if bytes > bytes_max => {
-            Err(StoreError::Refused(format!("{bytes} bytes; at most {bytes_max} are allowed")))
-        }
+        Some(bytes) if bytes > bytes_max => Err(StoreError::Refused(format!(
+            "the value has {bytes} bytes, but must have at most {bytes_max}"
+        ))),
         _ => Ok(()),
     }
 }

@@ -75,7 +75,9 @@ impl PathResolver {
             return self.use_literal(written, &full, literal);
         }
         let (written, used, other) = (written.display(), full.display(), literal.display());
-        self.warnings.push(format!("`{written}` means {used}, not {other}: write the full path"));
+        self.warnings.push(format!(
+            "`{written}` is read as {used}, although {other} exists, too: write the full path"
+        ));
         full
     }
 

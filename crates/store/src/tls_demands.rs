@@ -95,7 +95,7 @@ fn variable_warnings(url: &StoreUrl, environment: Environment<'_>) -> impl Itera
         } else {
             "Tenure does not support it, so unset it if the URL is secure enough".into()
         };
-        is_dropped.then(|| format!("{name} does not apply to {url}: {remedy}"))
+        is_dropped.then(|| format!("the variable {name} is ignored for {url}: {remedy}"))
     })
 }
 
@@ -104,7 +104,8 @@ fn file_warnings(url: &StoreUrl, environment: Environment<'_>) -> Vec<String> {
     match (url.driver.as_str(), encryption, url.option("ca")) {
         // The client library always trusts Mozilla's authorities.
         ("mysql" | "postgres", VerifiedAuthority, _) => warnings.push(format!(
-            "{url} accepts any certificate of a public authority, too: add `tls=on` to check the name of the host"
+            "{url} also accepts a certificate that a public authority has issued for any \
+             other host: add `tls=on` to check the name of the host"
         )),
         ("mysql", Preferred | Required, Some(file)) => warnings.push(format!(
             "{url} accepts any certificate: add `tls=on` to check it against {file}"
@@ -116,8 +117,10 @@ fn file_warnings(url: &StoreUrl, environment: Environment<'_>) -> Vec<String> {
         && let Some(file) = environment("HOME").map(|home| format!("{home}/.postgresql/root.crl"))
         && Path::new(&file).exists()
     {
-        warnings
-            .push(format!("{file} does not apply to {url}: Tenure accepts revoked certificates"));
+        warnings.push(format!(
+            "the revocation list {file} is ignored for {url}: Tenure accepts revoked \
+             certificates"
+        ));
     }
     warnings
 }

@@ -58,7 +58,10 @@ fn parse_for_store(text: &str, environment: Environment<'_>) -> Result<StoreUrl,
     let (scheme, mut url) = read_base(base)?;
     for (name, value) in options {
         if url.options.insert(name.clone(), value).is_some() {
-            return Err(BadUrl::Part { part: "an option", why: format!("`{name}` occurs twice") });
+            return Err(BadUrl::Part {
+                part: "an option",
+                why: format!("occurs twice: remove one `{name}`"),
+            });
         }
     }
     // `postgres://HOST` has defaults of its own. Variables for other programs must not move its locks to another database.
@@ -199,7 +202,7 @@ fn read_host(text: &str) -> Result<(String, Option<u16>), BadUrl> {
     }
     if host.contains('=') && !host.starts_with('%') {
         // The error does not show it: it may be `password=…`.
-        let why = "contains a `=` (write options after a `?`)".into();
+        let why = "must not contain a `=` (write options after a `?`)".into();
         return Err(BadUrl::Part { part: "the host", why });
     }
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
@@ -230,5 +233,8 @@ fn read_options(text: &str) -> Result<Vec<(String, String)>, BadUrl> {
 
 fn decode(part: &'static str, text: &str) -> Result<String, BadUrl> {
     let decoded = percent_decode_str(text).decode_utf8();
-    decoded.map(Into::into).map_err(|_| BadUrl::Part { part, why: "is not valid UTF-8".into() })
+    decoded.map(Into::into).map_err(|_| BadUrl::Part {
+        part,
+        why: "is not valid UTF-8 after percent-decoding (write a `%` as `%25`)".into(),
+    })
 }

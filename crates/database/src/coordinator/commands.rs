@@ -49,9 +49,11 @@ impl Coordinator {
             Command::MakeTable { table } => self.rows.make_table(flows, &table).await?,
             Command::DropTable { table } => self.rows.drop_table(flows, &table).await?,
             Command::TakeIds(take) => self.rows.take_ids(flows, &take).await?,
-            Command::Transaction(_) => {
-                refused(Refusal::Invalid { field: "steps", why: "need the built-in storage" })
-            }
+            Command::Transaction(_) => refused(Refusal::Invalid {
+                field: "steps",
+                why: "must not be used at a server that keeps its locks in a database: only \
+                    the built-in storage has transactions",
+            }),
             // Queue positions are extended and given up by their [`Outcome`](crate::Outcome), and time passes by
             // itself.
             Command::Tick

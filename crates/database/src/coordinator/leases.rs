@@ -260,7 +260,8 @@ impl Coordinator {
 
     pub(crate) async fn cancel(self: &Arc<Self>, cancel: Cancel) -> Result<Answer, SubmitError> {
         if cancel.names.is_empty() {
-            let why = "is needed to find a request that the client named";
+            let why = "must be given to cancel a request by its ID, because the locks are kept in \
+                a database";
             return Ok(refused(Refusal::Invalid { field: "name", why }));
         }
         let part = |name, _: &Visit| {

@@ -97,7 +97,9 @@ impl<R: Batchable> Batcher<R> {
             // Another request of the batch may be the cause.
             Ok(Err(error)) if !error.is_unknown() && runtime.now() < call.deadline => Ok(None),
             Ok(result) => result,
-            Err(_) => Err(StoreError::Unknown("the batch was interrupted".into())),
+            Err(_) => Err(StoreError::Unknown(
+                "Tenure stopped waiting before the database responded".into(),
+            )),
         }
     }
 

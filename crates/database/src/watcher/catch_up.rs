@@ -127,5 +127,5 @@ impl Watcher {
 }
 
 fn stale_reads() -> StoreError {
-    StoreError::Unavailable("its reads stay stale".into())
+    StoreError::Unavailable("its reads keep returning outdated data; check its replication".into())
 }

@@ -64,8 +64,11 @@ impl MarksFile {
             Some(highest) if token < *highest => Err(NotAccepted::stale(lock, token)),
             Some(highest) if token == *highest => Ok(()),
             None if self.marks.len() >= MARKS_MAX => {
-                let full =
-                    format!("{} already has {MARKS_MAX} locks, the maximum", self.path.display());
+                let full = format!(
+                    "{} already has the tokens of {MARKS_MAX} locks, the maximum: use \
+                     another marks file for new lock names",
+                    self.path.display()
+                );
                 Err(unavailable(io::Error::other(full)))
             }
             _ => self.raise(lock, token).map_err(unavailable),
@@ -101,7 +104,11 @@ impl MarksFile {
                     sleep(LOCK_RETRY_DELAY)
                 }
                 Err(TryLockError::WouldBlock) => {
-                    let why = format!("another process keeps {} locked", self.path.display());
+                    let why = format!(
+                        "another process keeps {} locked: try again, or stop that process if \
+                         it hangs",
+                        self.path.display()
+                    );
                     return Err(io::Error::new(io::ErrorKind::TimedOut, why));
                 }
                 Err(TryLockError::Error(error)) => return Err(error),
@@ -150,14 +157,23 @@ impl MarksFile {
     /// An incomplete last line is left by a crash. It was never acknowledged, so it is dropped.
     fn truncate_torn_line(&mut self, bytes: usize) -> io::Result<()> {
         if self.read_bytes + bytes as u64 != self.file.metadata()?.len() {
-            let why = format!("{} is damaged at byte {}", self.path.display(), self.read_bytes);
+            let why = format!(
+                "the marks file {} is damaged at byte {}: repair that line (with a new file, \
+                 the guard would accept stale tokens)",
+                self.path.display(),
+                self.read_bytes
+            );
             return Err(io::Error::new(io::ErrorKind::InvalidData, why));
         }
         self.file.set_len(self.read_bytes)
     }
 
     fn wrong_format(&self) -> io::Error {
-        let why = format!("{} is not a marks file", self.path.display());
+        let why = format!(
+            "{} is not a marks file, in which a guard stores tokens: use a path that does \
+             not exist yet",
+            self.path.display()
+        );
         io::Error::new(io::ErrorKind::InvalidData, why)
     }
 

@@ -44,7 +44,9 @@ fn lock_from_path(path: &str) -> Result<&[u8], Refused> {
     if path.split('/').any(is_step) || path.contains('\\') {
         return Err(Refused::Invalid(
             "path",
-            "has a segment `.` or `..`, or a backslash: name the lock by `Tenure-Lock`".into(),
+            "must not have a segment `.` or `..`, or a backslash, unless the header \
+             `Tenure-Lock` names the lock"
+                .into(),
         ));
     }
     Ok(path.strip_prefix('/').unwrap_or(path).as_bytes())
@@ -58,7 +60,7 @@ fn single_value<'a>(
     let mut values = headers.get_all(name).iter();
     let first = values.next();
     match values.next() {
-        Some(_) => Err(Refused::Invalid(name, "is given twice".into())),
+        Some(_) => Err(Refused::Invalid(name, "must be sent only once".into())),
         None => Ok(first.map(|value| value.as_bytes())),
     }
 }

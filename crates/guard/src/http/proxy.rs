@@ -73,7 +73,11 @@ impl Upstream {
         let origin = parsed.origin().ascii_serialization();
         if !["http", "https"].contains(&parsed.scheme()) || parsed.as_str() != format!("{origin}/")
         {
-            return Err(bad("is not of the form http://HOST:PORT".into()));
+            return Err(bad(
+                "must have the form http://HOST:PORT or https://HOST:PORT, without a login, \
+                 path or query"
+                    .into(),
+            ));
         }
         let mut client = Client::builder();
         if parsed.scheme() == "http" {
@@ -122,9 +126,11 @@ impl Upstream {
                     or name the file of its authority in SSL_CERT_FILE";
                 unavailable(why.into())
             }
-            Ok(Err(error)) if error.is_connect() => {
-                unavailable("cannot connect to the service behind the guard".into())
-            }
+            Ok(Err(error)) if error.is_connect() => unavailable(
+                "cannot connect to the service behind the guard: check that it runs at \
+                 the address in --upstream"
+                    .into(),
+            ),
             Ok(Err(_)) => unknown("the service behind the guard disconnected before it responded"),
             Err(_) => unknown("the service behind the guard did not respond in time"),
         }

@@ -38,12 +38,14 @@ impl Publication {
         identity.require(Role::Lock).map_err(Error::forbidden)?;
         if channel.len() + message.len() > BYTES_MAX {
             return Err(Error::limit(format_args!(
-                "a message wakes waiters, and has at most {} KiB with its channel",
+                "a message and its channel name together must have at most {} KiB",
                 BYTES_MAX >> 10
             )));
         }
         if is_sentinel_channel(channel) {
-            return Err(Error::forbidden("this channel belongs to Sentinels"));
+            return Err(Error::forbidden(
+                "this channel is reserved for Sentinels; publish to another one",
+            ));
         }
         // Prefixes are text, so only the valid beginning of a channel can match one.
         let as_text = || channel.utf8_chunks().next().map_or("", |chunk| chunk.valid());
@@ -51,7 +53,8 @@ impl Publication {
         if !identity.covers(subject) {
             let subject = shown(subject.as_bytes());
             return Err(Error::forbidden(format_args!(
-                "no prefix of the API key covers '{subject}'"
+                "no prefix of the API key covers '{subject}'; use a name that begins \
+                 with one of its prefixes, or another API key"
             )));
         }
         let (channel, message) = (Bytes::copy_from_slice(channel), Bytes::copy_from_slice(message));

@@ -115,7 +115,8 @@ impl<'a> Attempts<'a> {
         if self.conflicts > CONFLICTS_MAX
             && system_time().since(self.origin.arrival) > OUTAGE_WAIT_MAX
         {
-            let text = "TRYAGAIN Tenure has not executed this command: its keys keep changing";
+            let text = "TRYAGAIN Tenure has not executed this command: other clients keep changing \
+                its keys; send it again";
             return Err(Error::Rejected(Reason::Conflict, text.to_owned()));
         }
         Ok(())

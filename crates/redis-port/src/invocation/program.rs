@@ -55,8 +55,8 @@ impl Watch {
 
     fn is_unchanged(&self, transaction: &mut Transaction) -> Result<bool, Error> {
         let seen = self.seen.get().ok_or_else(|| {
-            let text =
-                "EXECABORT Tenure has discarded this transaction, because its WATCH has failed";
+            let text = "EXECABORT Tenure has discarded this transaction, because its WATCH has \
+                failed; start again with WATCH";
             Error::Rejected(Reason::Conflict, text.to_owned())
         })?;
         Ok(self

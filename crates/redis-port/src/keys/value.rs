@@ -53,7 +53,8 @@ pub(crate) struct Member {
 pub(crate) fn checked(bytes: &[u8]) -> Result<Arc<[u8]>, Error> {
     if !is_redis_value(bytes) {
         return Err(Error::limit(format_args!(
-            "a value names a lock's holder, in at most {REDIS_VALUE_BYTES_MAX} bytes"
+            "a value must have at most {REDIS_VALUE_BYTES_MAX} bytes when \
+             percent-encoded; store only the ID of the lock's holder"
         )));
     }
     Ok(bytes.into())

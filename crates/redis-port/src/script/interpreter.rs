@@ -164,7 +164,9 @@ impl Run {
         // No limit can end a command, and repeating a long key costs a script no memory.
         if words.iter().map(|word| word.len()).sum::<usize>() > COMMAND_BYTES_MAX {
             let max = COMMAND_BYTES_MAX >> 10;
-            return Err(Error::script(format_args!("a command has more than {max} KiB")));
+            return Err(Error::script(format_args!(
+                "a command that it calls must not have more than {max} KiB"
+            )));
         }
         match words[..] {
             [] => Err(Error::usual("Please specify at least one argument for this redis lib call")),
@@ -178,7 +180,7 @@ impl Run {
         self.instructions += INSTRUCTIONS_PER_CHECK;
         if self.instructions > instructions_max {
             return Err(self.fail(Error::script(format_args!(
-                "it needs more than {instructions_max} instructions"
+                "it needs more than the limit of {instructions_max} instructions"
             ))));
         }
         // Lua counts on from run to run, so even a short script can get one check. It is spared the system call.
@@ -187,7 +189,9 @@ impl Run {
         }
         let now = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         if now.saturating_sub(*self.first_checked_at.get_or_insert(now)) > time_max {
-            return Err(self.fail(Error::script(format_args!("it needs more than {time_max:?}"))));
+            return Err(self.fail(Error::script(format_args!(
+                "it needs more than the limit of {time_max:?}"
+            ))));
         }
         Ok(VmState::Continue)
     }
@@ -202,7 +206,7 @@ impl Run {
 fn failure(error: mlua::Error) -> Error {
     match error {
         mlua::Error::MemoryError(_) => Error::script(format_args!(
-            "it needs more than {} MiB of memory",
+            "it needs more than the limit of {} MiB of memory",
             MEMORY_BYTES_MAX >> 20
         )),
         mlua::Error::CallbackError { cause, .. } => failure(mlua::Error::clone(&cause)),

@@ -34,9 +34,10 @@ impl Word {
             Value::Number(number) if PLAIN_FRACTIONS.contains(&number.abs()) => {
                 Ok(Word::Number(number.to_string()))
             }
-            Value::Integer(_) | Value::Number(_) => {
-                Err(Error::script("a number is too large or too small for an argument"))
-            }
+            Value::Integer(_) | Value::Number(_) => Err(Error::script(
+                "it passes a number to a command that is too large or too small; pass it \
+                 as a string",
+            )),
             _ => Err(Error::usual("Lua redis lib command arguments must be strings or integers")),
         }
     }

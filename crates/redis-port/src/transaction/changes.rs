@@ -56,7 +56,8 @@ impl Change {
     fn add(&mut self, name: LockName, action: Action) -> Result<(), Error> {
         if matches!(action, Action::Amend { .. }) || action.ttl() != self.action.ttl() {
             return Err(Error::unsupported(
-                "keys that an earlier version has acquired together have one value and one TTL",
+                "an earlier version of Tenure acquired these keys together, so they must \
+                 keep their value and get the same TTL",
             ));
         }
         if let Action::Renew { .. } = self.action {
@@ -79,7 +80,8 @@ impl Transaction {
             let (lease, action) = (grant.map(|it| it.lease), key.action(grant, self.new_latch)?);
             if lease.is_none() && !self.messages.is_empty() {
                 return Err(Error::unsupported(
-                    "PUBLISH wakes waiters, and cannot be part of an acquire",
+                    "a script or transaction that acquires a lock must not PUBLISH; send \
+                     the message separately",
                 ));
             }
             let position = lease.map(|lease| *positions.entry(lease).or_insert(changes.len()));
@@ -127,13 +129,15 @@ impl Key {
         let Some(Write::Set { value, ttl }) = &self.write else {
             return match self.was_stored_ttl_read {
                 true => Err(Error::unsupported(
-                    "a release cannot depend on a TTL; compare the value instead",
+                    "a release must not depend on a TTL; compare the value instead",
                 )),
                 false => Ok(Action::Release { latch }),
             };
         };
         if matches!(value, Value::SortedSet(_)) && *ttl == Some(NO_TTL) {
-            return Err(Error::unsupported("a sorted set needs a TTL"));
+            return Err(Error::unsupported(
+                "a sorted set needs a TTL; set one with PEXPIRE in the same script or transaction",
+            ));
         }
         let Some(Grant { expires_at: if_expires_at, expires_in, .. }) = grant else {
             return Ok(Action::Acquire { value: value.encode()?, ttl: ttl.unwrap_or(NO_TTL) });

@@ -85,7 +85,8 @@ impl Transaction {
         if self.messages.len() == MESSAGES_MAX || channel.len() + message.len() > MESSAGE_BYTES_MAX
         {
             return Err(Error::limit(format_args!(
-                "it publishes more than {MESSAGES_MAX} messages, or one of more than {MESSAGE_BYTES_MAX} bytes"
+                "it must not publish more than {MESSAGES_MAX} messages, or one of more \
+                 than {MESSAGE_BYTES_MAX} bytes"
             )));
         }
         self.effects += 1;
@@ -102,7 +103,8 @@ impl Transaction {
         }
         let Some(stored) = key.stored.as_ref().filter(|it| is_holder(&it.value)) else {
             return Err(Error::script(
-                "a lock has no token yet; send TENURE.TOKEN after the script",
+                "the lock that it acquires has no token yet; send TENURE.TOKEN after the \
+                 script",
             ));
         };
         Ok(match stored.value {

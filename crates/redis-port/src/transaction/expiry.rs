@@ -77,7 +77,7 @@ impl Transaction {
         let end = number.checked_mul(scale.unit_millis()).ok_or_else(|| invalid_time(command))?;
         match Duration::from_millis(end.saturating_sub(self.now_on(scale)).try_into().unwrap_or(0))
         {
-            ttl if ttl > TTL_MAX => Err(Error::limit("a TTL is at most 365 days")),
+            ttl if ttl > TTL_MAX => Err(Error::limit("a TTL must be at most 365 days")),
             ttl => Ok(ttl),
         }
     }

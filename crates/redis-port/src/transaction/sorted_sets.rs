@@ -84,5 +84,7 @@ impl Transaction {
 
 fn score(number: &[u8]) -> Result<i64, Error> {
     let score = integer(number).ok().filter(|score| score.unsigned_abs() <= SCORE_MAX);
-    score.ok_or_else(|| Error::unsupported("a score is a deadline in whole milliseconds"))
+    score.ok_or_else(|| {
+        Error::unsupported("a score must be the lock's deadline, in whole milliseconds")
+    })
 }

@@ -188,7 +188,9 @@ impl<'a> Options<'a> {
             (None, _) | (Some(Missing), Missing) | (Some(Exists), Exists) => Ok(()),
             (Some(Missing), Exists) | (Some(Exists), Missing) => Err(Error::syntax()),
             // Redis accepts some of these, depending on their order.
-            _ => Err(Error::unsupported("IFEQ and IFNE take no second condition")),
+            _ => {
+                Err(Error::unsupported("IFEQ and IFNE must not be combined with another condition"))
+            }
         }
     }
 

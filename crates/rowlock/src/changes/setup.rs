@@ -105,17 +105,25 @@ fn check_conflicts(target: &TriggerTarget<'_>, existing: &ExistingObjects) -> Re
     let bare = target.table.rsplit('.').next().unwrap_or_default();
     if bare.len() > NAME_BYTES_MAX {
         return Err(format!(
-            "its name is longer than {NAME_BYTES_MAX} bytes, which leaves no room for the suffix `_changes`"
+            "to record its changes, its name must have at most {NAME_BYTES_MAX} bytes, \
+             which leaves room for the suffix `_changes`"
         ));
     }
     if existing.feed.as_ref().is_some_and(|shape| !is_feed(shape)) {
-        return Err(format!("there is a table `{bare}_feed` that is not Tenure's"));
+        return Err(format!(
+            "there is a table `{bare}_feed` that is not Tenure's: rename it, because Tenure \
+             needs that name to record changes"
+        ));
     }
     if existing.changes.is_some() && existing.feed.is_none() {
-        return Err(format!("there is a table `{bare}_changes` that is not Tenure's"));
+        return Err(format!(
+            "there is a table `{bare}_changes` that is not Tenure's: rename it, because \
+             Tenure needs that name to record changes"
+        ));
     }
     if let Some(name) = existing.cascades.first() {
-        let why = "changes rows without running triggers (ON DELETE or ON UPDATE), so the feed would miss changes";
+        let why = "changes rows without running triggers, so those changes cannot be recorded: \
+            remove its ON DELETE or ON UPDATE action";
         return Err(format!("its foreign key `{name}` {why}"));
     }
     Ok(())
@@ -137,11 +145,15 @@ fn check_own_triggers(
             continue;
         }
         return Err(if existing.feed.is_some() {
-            "its columns or its id column have changed since its feed was set up: remove the feed with \
-             `--undo --changes`, and set it up again"
+            "its columns or its id column have changed since the recording of changes \
+             was set up: run `tenure rowlock migrate` with `--undo --changes`, and then \
+             with `--changes`"
                 .to_owned()
         } else {
-            format!("it has a trigger `{name}` that is not Tenure's")
+            format!(
+                "it has a trigger `{name}` that is not Tenure's: rename it, because Tenure \
+                 needs that name to record changes"
+            )
         });
     }
     Ok(())

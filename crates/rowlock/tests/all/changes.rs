@@ -215,7 +215,10 @@ pub(crate) async fn old_changes_are_pruned_and_late_readers_get_resync(fixture: 
 pub(crate) async fn changes_are_kept_until_undone(fixture: Fixture) {
     let database = &fixture.database;
     let unknown = database.changes("resources", None).await.unwrap_err();
-    assert_eq!(unknown.to_string(), "resources: there is no such table");
+    assert_eq!(
+        unknown.to_string(),
+        "resources: there is no such table: check its name, and the database in the URL"
+    );
     let unfit = database.changes("resource", None).await.unwrap_err();
     assert!(unfit.to_string().contains("migrate --changes"), "{unfit}");
     followed(&fixture).await;

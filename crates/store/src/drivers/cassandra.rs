@@ -98,7 +98,11 @@ impl Cassandra {
     ) -> Result<MutexGuard<'_, ()>, StoreError> {
         let lock_bucket = timeout_at(until, self.bucket_locks[bucket.index()].lock()).await;
         lock_bucket.map_err(|_| {
-            StoreError::Unavailable("other requests of this process used the bucket".into())
+            StoreError::Unavailable(
+                "the request timed out behind other requests to the same Cassandra \
+                 partition; try again"
+                    .into(),
+            )
         })
     }
 
@@ -118,7 +122,9 @@ impl Cassandra {
         let mut head = self.head_tracker.head(write.bucket);
         loop {
             let tried = timeout_at(until, self.statements.write(&write, head)).await;
-            match tried.map_err(|_| StoreError::Unknown("no answer in time".into()))?? {
+            match tried
+                .map_err(|_| StoreError::Unknown("Cassandra did not respond in time".into()))??
+            {
                 BatchResult::Applied => {
                     self.wrote(write.bucket, head + 1);
                     return Ok(Written::At(Revision::new(head + 1)));
@@ -133,7 +139,9 @@ impl Cassandra {
             }
             if Instant::now() >= until {
                 return Err(StoreError::Unavailable(
-                    "other keys in the same bucket were written first".into(),
+                    "the write kept conflicting with others in the same Cassandra \
+                     partition; try again"
+                        .into(),
                 ));
             }
         }
@@ -146,7 +154,9 @@ impl Cassandra {
         loop {
             let appended = self.statements.append(bucket, topic.as_str(), message, head);
             let tried = timeout_at(until, appended).await;
-            match tried.map_err(|_| StoreError::Unknown("no answer in time".into()))?? {
+            match tried
+                .map_err(|_| StoreError::Unknown("Cassandra did not respond in time".into()))??
+            {
                 BatchResult::Applied => {
                     self.wrote(bucket, head + 1);
                     return Ok(());
@@ -157,7 +167,9 @@ impl Cassandra {
                 }
             }
             if Instant::now() >= until {
-                return Err(StoreError::Unavailable("other publishers were first".into()));
+                return Err(StoreError::Unavailable(
+                    "the message kept conflicting with those of other publishers; try again".into(),
+                ));
             }
         }
     }
@@ -182,7 +194,8 @@ impl Cassandra {
         let (bucket, until) = (Bucket::of_key(key), self.until());
         let _lock = self.lock_bucket(bucket, until).await?;
         let found = timeout_at(until, self.statements.row(bucket, key.as_str())).await;
-        let found = found.map_err(|_| StoreError::Unavailable("no answer in time".into()))??;
+        let found = found
+            .map_err(|_| StoreError::Unavailable("Cassandra did not respond in time".into()))??;
         self.head_tracker.learned(bucket, found.head);
         Ok(match found.row {
             Some((value, revision)) => {
@@ -313,12 +326,14 @@ impl Store for Cassandra {
 
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
         let listed = timeout_at(self.until(), self.read_page(prefix, page)).await;
-        listed.map_err(|_| StoreError::Unavailable("no answer in time".into()))?
+        listed.map_err(|_| StoreError::Unavailable("Cassandra did not respond in time".into()))?
     }
 
     async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {
         let cursor = timeout_at(self.until(), self.read_cursor()).await;
-        cursor.map_err(|_| StoreError::Unavailable("no answer in time".into()))?.map(Some)
+        cursor
+            .map_err(|_| StoreError::Unavailable("Cassandra did not respond in time".into()))?
+            .map(Some)
     }
 
     fn position(&self, cursor: &Cursor) -> Position {

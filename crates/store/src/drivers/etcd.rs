@@ -115,7 +115,10 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Etcd, OpenError> {
     if format != FORMAT {
         let format = String::from_utf8_lossy(&format).into_owned();
         let ours = String::from_utf8_lossy(FORMAT);
-        let why = format!("the stored data has format {format}, but this version needs {ours}");
+        let why = format!(
+            "the stored data has format {format}, but this version needs {ours}: use the \
+             version of Tenure that wrote it, or another path in the URL"
+        );
         return Err(unfit(why));
     }
     if inner.voters().await.map_err(failed)? >= FAILOVER_MEMBERS {
@@ -275,7 +278,7 @@ fn revision(mod_revision: i64) -> Revision {
 }
 
 fn require_header(header: Option<ResponseHeader>) -> Result<ResponseHeader, EtcdError> {
-    header.ok_or_else(|| EtcdError::OutcomeUnknown("an answer without a header".into()))
+    header.ok_or_else(|| EtcdError::OutcomeUnknown("the response of etcd has no header".into()))
 }
 
 #[async_trait]

@@ -152,7 +152,7 @@ impl NatsBucket {
             }
         }
         Err(StoreError::Unavailable(format!(
-            "{ATTEMPTS_MAX} attempts conflicted with other writes"
+            "{ATTEMPTS_MAX} attempts conflicted with other writes; try again"
         )))
     }
 
@@ -188,8 +188,8 @@ impl NatsBucket {
         let asking = async { self.stream.get_info().await.map_err(unavailable) };
         let info = self.connection.run_read(&self.subjects.api("STREAM.INFO"), asking).await?;
         if info.created.unix_timestamp_nanos() != self.created {
-            let why = "the stream was deleted and created again, so its revisions start again: \
-                restart this program";
+            let why = "Tenure's stream in NATS was deleted and created again, so its revisions \
+                start again: restart this program";
             return Err(StoreError::Refused(why.into()));
         }
         Ok(info.state.last_sequence)

@@ -77,7 +77,10 @@ pub(super) fn certificates(url: &StoreUrl) -> Result<Tls, BadUrl> {
 
 fn file(url: &StoreUrl, option: &str, part: &'static str) -> Result<Option<Vec<u8>>, BadUrl> {
     let Some(path) = url.option(option) else { return Ok(None) };
-    let cannot = |error| BadUrl::Part { part, why: format!("names the file `{path}`: {error}") };
+    let cannot = |error| BadUrl::Part {
+        part,
+        why: format!("names the file `{path}`, which cannot be read: {error}"),
+    };
     std::fs::read(path).map(Some).map_err(cannot)
 }
 

@@ -149,7 +149,10 @@ pub fn redis_clients(url: &StoreUrl) -> Result<Vec<::redis::Client>, BadUrl> {
     let login = read_url(&url)?.login;
     let client = |(host, port): (String, Option<u16>)| {
         let address = Address { host, port: port.unwrap_or(PORT) };
-        let wrong = |error| BadUrl::Part { part: "a file", why: format!("is invalid: {error}") };
+        let wrong = |error| BadUrl::Part {
+            part: "a certificate or key file",
+            why: format!("is invalid: {error}"),
+        };
         login.client(&address, ::redis::ProtocolVersion::RESP2).map_err(wrong)
     };
     url.hosts.into_iter().map(client).collect()
@@ -177,7 +180,7 @@ fn read_url(url: &StoreUrl) -> Result<Nodes, BadUrl> {
     };
     let topology = match (url.option("sentinel"), is_cluster) {
         (Some(_), true) => {
-            return Err(wrong("the URL", "cannot have both `sentinel` and `cluster`"));
+            return Err(wrong("the options `sentinel` and `cluster`", "must not be used together"));
         }
         (Some(name), false) => Topology::Sentinels {
             addresses: address(SENTINEL_PORT).collect(),
@@ -198,7 +201,7 @@ fn read_url(url: &StoreUrl) -> Result<Nodes, BadUrl> {
                 (None, _) => return Err(wrong("the host", "is missing: write redis://HOST")),
                 _ => {
                     let why = "has several hosts: add `cluster=1` or `sentinel=NAME`";
-                    return Err(wrong("the URL", why));
+                    return Err(wrong("the address", why));
                 }
             }
         }
@@ -293,7 +296,7 @@ impl RedisInner {
     /// Runs a script. It is repeated while it was certainly not executed and may succeed.
     async fn call(&self, call: &ScriptCall) -> Result<Vec<Value>, CommandError> {
         let deadline = self.deadline();
-        let mut last = CommandError::NotExecuted("no attempt was made".into());
+        let mut last = CommandError::NotExecuted("the request was not sent to Redis".into());
         for attempt in 0..ATTEMPTS_MAX {
             if attempt > 0 {
                 let pause = jittered(RETRY_DELAY * attempt);
@@ -306,7 +309,11 @@ impl RedisInner {
                 Ok(Some(reply)) => return Ok(reply),
                 // The server is not the one that wrote last. It claims the tag, and the script is repeated.
                 Ok(None) => match self.adopt(call.tag, deadline).await {
-                    Ok(()) => last = CommandError::NotExecuted("the masters keep changing".into()),
+                    Ok(()) => {
+                        last = CommandError::NotExecuted(
+                            "the masters of Redis keep changing; try again".into(),
+                        )
+                    }
                     Err(CommandError::OutcomeUnknown(why)) => {
                         return Err(CommandError::NotExecuted(why));
                     }
@@ -339,7 +346,9 @@ impl RedisInner {
             _ => {}
         }
         let Value::Array(reply) = reply? else {
-            return Err(CommandError::OutcomeUnknown("unexpected answer of a script".into()));
+            return Err(CommandError::OutcomeUnknown(
+                "Redis returned an unexpected result for a script of Tenure".into(),
+            ));
         };
         Ok((reply.first().and_then(text_of) != Some("RUN")).then_some(reply))
     }
@@ -375,7 +384,9 @@ impl RedisInner {
                 Ok(Found::Row(Versioned { value: value.into(), revision }))
             }
             (Some("ABSENT"), Some(floor), _) => Ok(Found::Absent { floor }),
-            _ => Err(CommandError::NotExecuted("unexpected answer of a script".into())),
+            _ => Err(CommandError::NotExecuted(
+                "Redis returned an unexpected result for a script of Tenure".into(),
+            )),
         }
     }
 
@@ -407,14 +418,19 @@ impl RedisInner {
                 self.note_floor(tag, floor);
                 Ok(Written::Conflict)
             }
-            _ => Err(StoreError::Unknown("unexpected answer of a script".into())),
+            _ => Err(StoreError::Unknown(
+                "Redis returned an unexpected result for a script of Tenure".into(),
+            )),
         }
     }
 }
 
 fn format_mismatch(format: &str) -> String {
     let ours = scripts::FORMAT;
-    format!("the stored data has format {format}, but this version needs {ours}")
+    format!(
+        "the stored data has format {format}, but this version needs {ours}: use the version \
+         of Tenure that wrote it, or another database"
+    )
 }
 
 #[async_trait]
@@ -458,7 +474,9 @@ impl Store for Redis {
                 return Ok(listed);
             }
         }
-        Err(StoreError::Unavailable("rows are deleted faster than they can be read".into()))
+        Err(StoreError::Unavailable(
+            "keys are deleted faster than they can be listed; try again".into(),
+        ))
     }
 
     async fn latest_cursor(&self) -> Result<Option<Cursor>, StoreError> {

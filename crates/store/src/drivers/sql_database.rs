@@ -39,8 +39,8 @@ impl SqlDatabase {
                 "mysql" => (Dialect::MySql, mysql::executor(url, &options).await),
                 "sqlite" => (Dialect::Sqlite, sqlite::executor(url, &options).await),
                 other => {
-                    let why = format!("must begin with postgres, mysql or sqlite, not {other}");
-                    return Err(BadUrl::Part { part: "the beginning", why }.into());
+                    let why = format!("must be postgres, mysql or sqlite, not {other}");
+                    return Err(BadUrl::Part { part: "the scheme", why }.into());
                 }
             };
             let executor = executor.map_err(OpenError::with_certificate_advice)?;

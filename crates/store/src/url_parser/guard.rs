@@ -77,8 +77,11 @@ pub(super) fn parse_for_guard(
     if unmet.is_empty() {
         return Ok(url);
     }
-    let (unmet, suggestion) = (unmet.join(", "), suggest(url, "that", environment));
-    let why = format!("demands what Tenure cannot ensure: {unmet}. {suggestion}");
+    let (unmet, suggestion) = (unmet.join(", "), suggest(url, "it", environment));
+    let why = format!(
+        "is misspelled or not supported: {unmet}. It may be a security setting, so Tenure \
+         does not ignore it. {suggestion}"
+    );
     Err(BadUrl::Part { part: "an option", why })
 }
 
@@ -119,12 +122,12 @@ fn translate_as_psql(
         && given.option("channel_binding") != Some("require");
     match Encryption::of(&url) {
         encryption if encryption >= Required && is_local => {
-            log_ignored("the demand for TLS", "PostgreSQL has none on a Unix socket");
+            log_ignored("the setting that requires TLS", "PostgreSQL has no TLS on a Unix socket");
             set_encryption(&mut url, Disabled);
         }
         VerifiedAuthority if !is_given(VerifiedAuthority) && authority.is_some_and(is_missing) => {
             log_ignored(
-                "the authority's file",
+                "the CA certificate file",
                 "it does not exist, so any certificate is accepted",
             );
             url.options.remove("ca");
@@ -166,11 +169,14 @@ fn complete_psql_options(url: &mut StoreUrl, environment: Environment<'_>) {
 fn remove_unused_files(url: &mut StoreUrl) {
     let encryption = Encryption::of(url);
     if encryption < VerifiedAuthority && url.options.remove("ca").is_some() {
-        log_ignored("the authority's file", "the URL demands no check of the certificate");
+        log_ignored(
+            "the CA certificate file",
+            "the URL does not ask to verify the server's certificate; set `tls=on` to verify it",
+        );
     }
     let identity = [url.option("cert"), url.option("key")];
     if identity != [None, None] && identity.iter().any(|file| file.is_none_or(is_missing)) {
-        log_ignored("the client certificate", "its file or that of its key is missing");
+        log_ignored("the client certificate", "the certificate file or its key file is missing");
         url.options.retain(|name, _| name != "cert" && name != "key");
         url.options.entry("tls".into()).or_insert(encryption.as_str().into());
     }

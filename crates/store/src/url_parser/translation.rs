@@ -65,7 +65,9 @@ pub(super) fn translate_options(
     };
     if strictest >= Encryption::Required {
         if demands.contains(&Encryption::Disabled) {
-            let why = "turns TLS off, but another part demands it".into();
+            let why = "turns TLS off, but the scheme, another option or an environment variable \
+                requires TLS: remove one of them"
+                .into();
             return Err(BadUrl::Part { part: "an option", why });
         }
         if url.driver == "postgres" && !has_own_mode && find_libpq_authority(url, environment) {
@@ -97,7 +99,9 @@ fn rename_options(url: &mut StoreUrl) -> Result<Vec<Encryption>, BadUrl> {
             }
         };
         if url.options.insert(name.into(), value).is_some() {
-            return Err(wrong(format!("means `{name}`, as another one does")));
+            return Err(wrong(format!(
+                "is given under two names, which both mean `{name}`: remove one"
+            )));
         }
     }
     Ok(demands)

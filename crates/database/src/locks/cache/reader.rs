@@ -51,7 +51,9 @@ impl Locks {
             }
             absent_before = absent;
         }
-        Err(StoreError::Unavailable(format!("the pages of `{name}` change while they are read")))
+        Err(StoreError::Unavailable(format!(
+            "the queue of lock `{name}` changes faster than it can be read; try again"
+        )))
     }
 
     pub(crate) fn known_pages(&self, name: &LockName) -> Vec<Arc<TicketPage>> {

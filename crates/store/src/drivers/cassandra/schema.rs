@@ -68,7 +68,7 @@ pub(super) async fn prepare(
     let release = setup.release(is_scylla).await?;
     if !is_scylla && !is_new_enough(&release) {
         let (major, minor) = CASSANDRA_MIN;
-        let why = format!("Cassandra {release} is too old; {major}.{minor} is needed");
+        let why = format!("Cassandra {release} is too old: upgrade to {major}.{minor} or newer");
         return Err(setup.unfit(why));
     }
     // Without enough live replicas, no statement on the keyspace can succeed.
@@ -98,7 +98,9 @@ impl SchemaSetup<'_> {
             return Ok(String::new());
         };
         let release = self.ask::<(String,)>(text, &()).await?.into_iter().next();
-        release.map(|(release,)| release).ok_or_else(|| self.unfit("it reports no version".into()))
+        release.map(|(release,)| release).ok_or_else(|| {
+            self.unfit("it reports no version: check that it is Cassandra or ScyllaDB".into())
+        })
     }
 
     /// The id of the tables; `None` until their creation is complete.
@@ -111,8 +113,9 @@ impl SchemaSetup<'_> {
             None => Ok(None),
             Some((VERSION, id)) => Ok(Some(id)),
             Some((other, _)) => Err(self.unfit(format!(
-                "keyspace {} has version {other}, but this program needs {VERSION}: use the \
-                program that created it, or another keyspace",
+                "the tables in keyspace {} have version {other}, but this program needs \
+                 {VERSION}: use the version of Tenure that created them, or another \
+                 keyspace",
                 self.keyspace
             ))),
         }
@@ -144,7 +147,7 @@ impl SchemaSetup<'_> {
         written.map_err(|error| of_preparation(self.url, &error))?;
         self.found_id().await?.ok_or_else(|| OpenError::Unavailable {
             url: self.url.to_string(),
-            why: "its tables are not visible yet".into(),
+            why: "Tenure's new tables are not visible yet; try again".into(),
         })
     }
 

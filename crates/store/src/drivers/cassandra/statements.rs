@@ -349,7 +349,9 @@ fn numbers(answer: QueryResult) -> Result<Vec<(Bucket, u64)>, StoreError> {
     let mut numbers = Vec::new();
     for row in answer.rows::<(i16, Option<i64>)>().map_err(unreadable)? {
         let (bucket, next) = row.map_err(unreadable)?;
-        let bucket = Bucket::of_column(bucket).ok_or_else(|| unreadable("an unknown bucket"))?;
+        let bucket = Bucket::of_column(bucket).ok_or_else(|| {
+            unreadable("a row of Tenure's tables has an invalid value in the column `bucket`")
+        })?;
         numbers.push((bucket, number(next)?));
     }
     Ok(numbers)

@@ -77,7 +77,9 @@ fn found_by(done: TxnResponse, reads: usize) -> Result<Vec<Found>, EtcdError> {
     let ranges = done.responses.into_iter().filter_map(|response| response.range);
     let found: Vec<_> = ranges.map(|range| found_in(range.kvs, &header)).collect();
     if found.len() != reads {
-        return Err(EtcdError::NotExecuted("a response lacks some keys".into()));
+        return Err(EtcdError::NotExecuted(
+            "the response of etcd lacks some of the requested keys".into(),
+        ));
     }
     Ok(found)
 }

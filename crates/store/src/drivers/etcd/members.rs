@@ -135,7 +135,7 @@ impl Members {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        let mut last = EtcdError::NotExecuted("no member was asked".into());
+        let mut last = EtcdError::NotExecuted("no member of etcd could be reached".into());
         for round in 0..ROUNDS_MAX {
             if round > 0 {
                 tokio::time::sleep(jittered(RETRY_DELAY * (1 << round))).await;
@@ -173,7 +173,7 @@ impl Members {
         Q: Message + Clone + 'static,
         A: Message + Default + 'static,
     {
-        let late = |_| EtcdError::NotExecuted("no answer in time".into());
+        let late = |_| EtcdError::NotExecuted("etcd did not respond in time".into());
         // The login comes first, so that it takes none of the members' time.
         tokio::time::timeout(self.timeout, self.token()).await.map_err(late)??;
         let call = |member| {
@@ -188,7 +188,7 @@ impl Members {
         let mut asked: FuturesUnordered<_> = (0..self.channels.len()).map(call).collect();
         let mut until = Instant::now() + time_slice(self.timeout, self.channels.len());
         let (mut responses, mut last) =
-            (Vec::new(), EtcdError::NotExecuted("no answer in time".into()));
+            (Vec::new(), EtcdError::NotExecuted("etcd did not respond in time".into()));
         while let Ok(Some((member, response))) = tokio::time::timeout_at(until, asked.next()).await
         {
             match response {
@@ -252,7 +252,7 @@ impl Members {
             let stream = opened.map_err(|status| self.classify(&status, login))?.into_inner();
             Ok(WatchResponses { stream, member, login, _requests })
         };
-        let late = |_| EtcdError::NotExecuted("no watch was opened in time".into());
+        let late = |_| EtcdError::NotExecuted("etcd did not open a watch in time".into());
         let opened = tokio::time::timeout(self.timeout, opening).await.map_err(late);
         let opened = opened.and_then(|opened| opened);
         if opened.as_ref().is_err_and(|failure| !matches!(failure, EtcdError::InvalidToken(_))) {
@@ -305,7 +305,9 @@ pub(super) struct WatchResponses {
 }
 
 fn credentials_required() -> EtcdError {
-    EtcdError::Credentials("it requires a user and a password".into())
+    EtcdError::Credentials(
+        "it requires a user and a password: write etcd://USER:PASSWORD@HOST".into(),
+    )
 }
 
 fn switch_from(current: &AtomicUsize, member: usize, members: usize) {
@@ -339,10 +341,10 @@ async fn log_in(
     user: User,
     limit: Duration,
 ) -> Result<Token, EtcdError> {
-    let mut last = EtcdError::NotExecuted("no member was asked".into());
+    let mut last = EtcdError::NotExecuted("no member of etcd could be reached".into());
     for _ in 0..channels.len() {
         let member = current.load(Ordering::Acquire);
-        let late = |_| EtcdError::TryNextMember("no login in time".into());
+        let late = |_| EtcdError::TryNextMember("etcd did not respond to the login in time".into());
         let login = tokio::time::timeout(limit, log_in_at(&channels[member], &user));
         match login.await.map_err(late).and_then(|login| login) {
             Err(failure @ EtcdError::TryNextMember(_)) => {
@@ -376,8 +378,11 @@ async fn log_in_at(channel: &Channel, user: &User) -> Result<Token, EtcdError> {
             });
         }
     };
-    MetadataValue::try_from(token)
-        .map_err(|_| EtcdError::NotExecuted("its token is not a valid header".into()))
+    MetadataValue::try_from(token).map_err(|_| {
+        EtcdError::NotExecuted(
+            "etcd returned a login token that is not a valid header value".into(),
+        )
+    })
 }
 
 fn time_slice(whole: Duration, members: usize) -> Duration {

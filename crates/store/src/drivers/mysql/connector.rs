@@ -50,7 +50,7 @@ impl Host for MySqlHost {
         if role::is_writable(&role::role_of(connection).await?) {
             return Ok(());
         }
-        let why = format!("{} is read-only: name the primary", self.0.get_host());
+        let why = format!("{} is read-only: the URL must name the primary", self.0.get_host());
         Err(ConnectError::Unsuitable(why))
     }
 

@@ -197,7 +197,9 @@ fn is_locked(taken: Result<Option<i64>, sqlx::Error>) -> Result<bool, sqlx::Erro
     match taken {
         Ok(Some(1)) => Ok(true),
         Ok(_) => Err(sqlx::Error::Configuration(
-            "another process has been creating the tables for too long".into(),
+            "another process has been creating Tenure's tables for too long: try again, \
+             or stop that process if it hangs"
+                .into(),
         )),
         Err(sqlx::Error::Database(_)) => Ok(false),
         Err(error) => Err(error),

@@ -118,7 +118,9 @@ impl NatsConnection {
         let wait_until_connected = status.wait_for(|status| status.is_up);
         match tokio::time::timeout(self.timeout, wait_until_connected).await {
             Ok(Ok(status)) => Ok(status.disconnects),
-            Ok(Err(_)) => Err(StoreError::Unavailable("the client has stopped".into())),
+            Ok(Err(_)) => {
+                Err(StoreError::Unavailable("the connection to NATS has been closed".into()))
+            }
             Err(_) => Err(StoreError::Unavailable(timeout_message(self.timeout))),
         }
     }
@@ -183,7 +185,9 @@ impl NatsConnection {
             // This may be our own previous write, which is acknowledged before the stream has finished it.
             tokio::time::sleep(jittered(RETRY_DELAY * attempt)).await;
         }
-        let why = format!("{BUSY_RETRIES_MAX} attempts met another write of `{subject}`");
+        let why = format!(
+            "{BUSY_RETRIES_MAX} attempts conflicted with another write of `{subject}`; try again"
+        );
         Err(PutError::Error(StoreError::Unavailable(why)))
     }
 
@@ -260,7 +264,9 @@ fn parse_denial(
     let what = reported.strip_prefix("Permissions Violation for ")?;
     if what.starts_with("Subscription to \"_INBOX.") {
         // The request itself is allowed, so the message may have been stored.
-        let why = "the user may not subscribe to `_INBOX.>`, which receives the answers".to_owned();
+        let why = "the user may not subscribe to `_INBOX.>`, which receives the answers: grant \
+            that permission in NATS"
+            .to_owned();
         return Some(match failed(why) {
             StoreError::Unavailable(why) => StoreError::Refused(why),
             unknown => unknown,
@@ -270,7 +276,9 @@ fn parse_denial(
         .into_iter()
         .find(|action| what.starts_with(&format!("{action} to \"{subject}\"")))?;
     let action = if action == "Publish" { "publish" } else { "subscribe" };
-    Some(StoreError::Refused(format!("the user may not {action} to `{subject}`")))
+    Some(StoreError::Refused(format!(
+        "the user may not {action} to `{subject}`: grant that permission in NATS"
+    )))
 }
 
 /// The meaning of an error of the client library for a message; `None` if another write is in flight.
@@ -374,7 +382,7 @@ async fn connect_options(url: &StoreUrl, timeout: Duration) -> Result<ConnectOpt
     }
     if let Some(file) = url.option("credentials") {
         let read = connecting.credentials_file(file).await;
-        let why = |error| format!("names the file `{file}`: {error}");
+        let why = |error| format!("names the file `{file}`, which cannot be read: {error}");
         connecting = read
             .map_err(|error| BadUrl::Part { part: "the option `credentials`", why: why(error) })?;
     }

@@ -44,7 +44,10 @@ pub(crate) async fn open(url: &StoreUrl) -> Result<Nats, OpenError> {
     let at = |refused: BucketError| refused.at(url);
     if is_synced && !connection.client.is_server_compatible(2, 10, 0) {
         let version = connection.client.server_info().version;
-        let why = format!("nats-server {version} has no `sync_interval`: leave out `sync=always`");
+        let why = format!(
+            "nats-server {version} has no `sync_interval`: upgrade it to 2.10 or newer, or \
+             remove `sync=always` from the URL"
+        );
         return Err(at(BucketError::Unfit(why)));
     }
     let (info, members) =
@@ -134,7 +137,7 @@ fn is_synced(url: &StoreUrl) -> Result<bool, BadUrl> {
         None => Ok(false),
         Some("always") => Ok(true),
         Some(other) => {
-            let why = format!("must be `always` or missing, not `{other}`");
+            let why = format!("must be `always` or be left out, not `{other}`");
             Err(BadUrl::Part { part: "the option `sync`", why })
         }
     }
@@ -229,7 +232,10 @@ async fn create_stream(
         ErrorCode::STREAM_NAME_EXIST => {
             let found = find_stream(connection, subjects).await?;
             found.ok_or_else(|| {
-                unavailable("the stream was created and deleted concurrently").into()
+                unavailable(
+                    "another process deleted Tenure's stream while it was being created; try again",
+                )
+                .into()
             })
         }
         ErrorCode::CLUSTER_NO_PEERS => Err(BucketError::Unfit(too_few(replicas, &said))),
@@ -250,7 +256,7 @@ async fn creation_time<F: Future<Output = Result<Option<i128>, BucketError>>>(
         tokio::time::sleep(CREATION_READ_DELAY).await;
         reported = read_again().await?.unwrap_or(reported);
     }
-    Err(unavailable("the stream is still being created").into())
+    Err(unavailable("Tenure's stream is still being created; try again").into())
 }
 
 fn too_few(replicas: usize, said: &jetstream::Error) -> String {
@@ -287,7 +293,7 @@ fn config(subjects: &Subjects, replicas: usize) -> Config {
 
 /// Refuses settings that would lose data.
 fn check_config(config: &Config) -> Result<(), BucketError> {
-    let refuse = |why: &str| Err(BucketError::Unfit(format!("its stream {}: {why}", config.name)));
+    let refuse = |why: &str| Err(BucketError::Unfit(format!("its stream {} {why}", config.name)));
     if !config.max_age.is_zero() {
         return refuse("deletes old messages: set max_age to 0");
     }
@@ -298,11 +304,12 @@ fn check_config(config: &Config) -> Result<(), BucketError> {
     }
     if config.retention != RetentionPolicy::Limits || config.no_ack {
         return refuse(
-            "is not a key-value bucket: its retention is not `limits`, or it does not acknowledge",
+            "is not a key-value bucket, which must have the retention `limits` and no \
+             `no_ack`: name another bucket in the URL",
         );
     }
     if config.mirror.is_some() || config.sources.as_ref().is_some_and(|from| !from.is_empty()) {
-        return refuse("is a copy of another stream: use that one");
+        return refuse("is a copy of another stream: name the original bucket in the URL");
     }
     if config.storage != StorageType::File {
         return refuse("is stored in memory: use file storage");
@@ -356,10 +363,11 @@ fn check_identity(said: &str, expected: &str) -> Result<(), BucketError> {
         return Ok(());
     }
     let why = if said.starts_with(VERSION) {
-        "the stream was copied or restored, so its revisions may have gone back: to use it, purge its \
-        subject `$KV.BUCKET.=meta` and raise the epoch"
+        "the stream was copied or restored, so fencing tokens could repeat: to use it, \
+         purge its subject `$KV.BUCKET.=meta`, and raise the epoch with `tenure serve \
+         --epoch N`"
     } else {
-        "another version of this program created it: use that version, or another bucket"
+        "another version of Tenure created the bucket: use that version, or another bucket"
     };
     Err(BucketError::Unfit(format!("{why} (it contains `{said}` instead of `{expected}`)")))
 }

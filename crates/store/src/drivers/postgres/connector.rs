@@ -87,7 +87,8 @@ impl Host for PgHost {
         let role = connection.fetch_one(raw_sql(role)).await?;
         let (is_replica, read_only): (bool, String) = (role.try_get(0)?, role.try_get(1)?);
         if is_replica {
-            let why = format!("{} is a replica: name the primary", self.options.get_host());
+            let why =
+                format!("{} is a replica: the URL must name the primary", self.options.get_host());
             return Err(ConnectError::Unsuitable(why));
         }
         if read_only == "on" {

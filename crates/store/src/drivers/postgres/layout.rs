@@ -118,7 +118,7 @@ async fn check(
     if option == TablesOption::Version2 {
         return Ok(None);
     }
-    let remedy =
-        "use another database, or change the subscribers, too, and add tables=2 to the URL";
+    let remedy = "use another database, or make the same change on the subscribers and add \
+        tables=2 to the URL";
     Ok(connection.check_publications(change).await?.map(|why| format!("{why}: {remedy}")))
 }

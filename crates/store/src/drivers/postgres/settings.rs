@@ -41,7 +41,7 @@ impl PgSettings {
     /// Why the server cannot be used.
     pub(super) fn unsupported(&self) -> Option<&'static str> {
         if self.version < VERSION_MIN {
-            return Some("it is older than PostgreSQL 12");
+            return Some("it is older than PostgreSQL 12: upgrade it");
         }
         (self.fsync == "off")
             .then_some("fsync is off, so a crash can lose acknowledged writes: set fsync = on")
@@ -59,7 +59,11 @@ impl PgSettings {
     pub(super) fn warnings(&self, hosts: usize) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.full_page_writes == "off" {
-            warnings.push("full_page_writes is off: a crash of the machine can damage rows".into());
+            warnings.push(
+                "full_page_writes is off, so a crash of the machine can damage rows: set \
+                 full_page_writes = on"
+                    .into(),
+            );
         }
         if !self.is_synchronous() && (self.standbys.is_some() || hosts > 1) {
             let who = self.standbys.as_ref().map_or(String::new(), |names| format!(" ({names})"));

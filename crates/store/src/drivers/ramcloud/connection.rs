@@ -40,7 +40,9 @@ impl Connection {
         parse: fn(Bytes) -> Result<T, RequestError>,
     ) -> Result<T, RequestError> {
         if Instant::now() >= self.deadline {
-            return Err(RequestError::NotReady("the operation took longer than `timeout`".into()));
+            return Err(RequestError::NotReady(
+                "the operation took longer than the URL option `timeout` allows".into(),
+            ));
         }
         self.is_reusable = false;
         self.requests += 1;
@@ -151,7 +153,7 @@ async fn run_until<T>(
             "the connection was closed".into()
         }
         Ok(Err(error)) => error.to_string(),
-        Err(_) => "no response within `timeout`".into(),
+        Err(_) => "no response within the time of the URL option `timeout`".into(),
     };
     Err(RequestError::Unanswered(format!("{address}: {why}")))
 }

@@ -6,7 +6,7 @@ use crate::{OpenError, StoreError, StoreUrl};
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord, thiserror::Error)]
 pub(super) enum RequestError {
     /// The request belongs to another host.
-    #[error("no host of the URL is the coordinator")]
+    #[error("no host of the URL is the coordinator of RAMCloud: add its address")]
     WrongService,
     /// There is no valid response. The request may have been executed.
     #[error("{0}")]
@@ -21,7 +21,11 @@ pub(super) enum RequestError {
 
 impl RequestError {
     pub(super) fn invalid_response() -> Self {
-        Self::Unanswered("the response is not one of RAMCloud's transport `tcp`".into())
+        Self::Unanswered(
+            "the response is not one of RAMCloud's transport `tcp`: check the host and port \
+             in the URL"
+                .into(),
+        )
     }
 
     pub(super) fn table_lost() -> Self {
@@ -29,7 +33,9 @@ impl RequestError {
     }
 
     pub(super) fn foreign_table() -> Self {
-        Self::Unusable("the table belongs to another program or version: name another one".into())
+        Self::Unusable(
+            "the table belongs to another program or version: name another table in the URL".into(),
+        )
     }
 
     pub(super) fn into_open_error(self, url: &StoreUrl) -> OpenError {

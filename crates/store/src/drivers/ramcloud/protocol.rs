@@ -146,7 +146,11 @@ pub(super) fn parse_table_config(response: Bytes) -> Result<String, RequestError
 pub(super) fn parse_enumeration(response: Bytes) -> Result<(Vec<Bytes>, Bytes), RequestError> {
     let mut body = parse_body(response)?;
     if body.try_get_u64_le()? != 0 {
-        return Err(RequestError::Unusable("the table was split into several tablets".into()));
+        return Err(RequestError::Unusable(
+            "the table was split into several tablets, but must have one: name another table \
+             in the URL"
+                .into(),
+        ));
     }
     let (objects_bytes, iterator_bytes) = (body.try_get_u32_le()?, body.try_get_u32_le()?);
     let mut objects = take(&mut body, objects_bytes as usize)?;

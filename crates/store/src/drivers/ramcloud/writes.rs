@@ -82,7 +82,9 @@ impl Writer {
         let lock =
             timeout_at(deadline, self.bucket_locks[bucket.0].lock()).await.map_err(|_| {
                 RequestError::NotReady(
-                    "earlier writes of this process took longer than `timeout`".into(),
+                    "earlier writes of this process took longer than the URL option \
+                     `timeout` allows"
+                        .into(),
                 )
             })?;
         Ok((lock, self.cluster.session(deadline).await?))

@@ -147,7 +147,7 @@ impl RedisConnection {
         self.info = text_of(&info).unwrap_or_default().to_owned();
         self.run = required_field(&self.info, "run_id")?.to_owned();
         if info_field(&self.info, "loading") == Some("1") {
-            return Err(CommandError::NotExecuted("it is loading its data".into()));
+            return Err(CommandError::NotExecuted("Redis is loading its data; try again".into()));
         }
         if !self.is_master() {
             return Ok(());

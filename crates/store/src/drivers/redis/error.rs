@@ -71,9 +71,10 @@ impl CommandError {
             CommandError::WrongNode(why) | CommandError::NotExecuted(why) => {
                 StoreError::Unavailable(why)
             }
-            CommandError::ScriptMissing => {
-                StoreError::Unavailable("it keeps losing its scripts".into())
-            }
+            CommandError::ScriptMissing => StoreError::Unavailable(
+                "Redis keeps losing Tenure's scripts: check whether a client runs SCRIPT FLUSH"
+                    .into(),
+            ),
             CommandError::Full(why) => StoreError::Full { why, is_unknown: false },
             CommandError::OutcomeUnknown(why) => StoreError::Unknown(why),
             CommandError::Refused(why)

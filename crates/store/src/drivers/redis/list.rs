@@ -85,7 +85,11 @@ impl RedisInner {
         let keys = vec![tag.key("idx")];
         let reply =
             self.call(&ScriptCall { script: &scripts::NAMES, tag, keys, arguments }).await?;
-        let unreadable = || CommandError::NotExecuted("unexpected answer of a script".into());
+        let unreadable = || {
+            CommandError::NotExecuted(
+                "Redis returned an unexpected result for a script of Tenure".into(),
+            )
+        };
         let [_, last, Value::Array(names)] = &reply[..] else { return Err(unreadable()) };
         let names = names.iter().filter_map(|name| Key::new(text_of(name)?).ok()).collect();
         Ok((number(last).ok_or_else(unreadable)?, names))

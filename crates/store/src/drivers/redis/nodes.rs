@@ -72,7 +72,7 @@ impl Nodes {
         };
         timeout_at(deadline, connecting).await.unwrap_or_else(|_| {
             self.forget_masters();
-            Err(CommandError::NotExecuted("no connection in time".into()))
+            Err(CommandError::NotExecuted("connecting to Redis timed out".into()))
         })
     }
 
@@ -109,7 +109,9 @@ impl Nodes {
         let connection = RedisConnection::open(&self.login, address).await?;
         required_field(&connection.info, "role")?;
         if !connection.is_master() {
-            return Err(CommandError::WrongNode(format!("{address} is a replica")));
+            return Err(CommandError::WrongNode(format!(
+                "{address} is a replica, but Tenure needs the master"
+            )));
         }
         let connection = Arc::new(connection);
         let mut known = self.known.lock();
@@ -121,7 +123,7 @@ impl Nodes {
     /// Asks the known nodes, then those in the URL.
     async fn query_cluster(&self, seeds: &[Address]) -> Result<Vec<Address>, CommandError> {
         let known: Vec<_> = self.known.lock().connections.clone().into_iter().collect();
-        let mut last = CommandError::NotExecuted("no node was asked".into());
+        let mut last = CommandError::NotExecuted("no node of Redis could be reached".into());
         for (address, connection) in known.iter().filter(|(_, connection)| !connection.is_broken())
         {
             match query_node(connection, address).await {
@@ -159,7 +161,9 @@ async fn query_node(
     address: &Address,
 ) -> Result<Vec<Address>, CommandError> {
     if info_field(&connection.info, "cluster_enabled") != Some("1") {
-        return Err(CommandError::Unfit(format!("{address} is not a cluster: remove `cluster=1`")));
+        return Err(CommandError::Unfit(format!(
+            "{address} is not a cluster: remove `cluster=1` from the URL"
+        )));
     }
     let mut command = cmd("CLUSTER");
     command.arg("SLOTS");
@@ -172,7 +176,10 @@ async fn query_node(
     };
     let masters: Option<Vec<Address>> = HashTag::all().map(of_tag).collect();
     masters.ok_or_else(|| {
-        CommandError::NotExecuted(format!("{address} knows no master of some slots"))
+        CommandError::NotExecuted(format!(
+            "{address} knows no master of some slots: check the cluster with `redis-cli \
+             --cluster check`"
+        ))
     })
 }
 
@@ -228,7 +235,7 @@ async fn query_sentinels(
     name: &str,
 ) -> Result<Address, CommandError> {
     let asked = addresses.iter().map(|address| query_sentinel(address, login, name));
-    let nobody = || Err(CommandError::NotExecuted("no sentinel was asked".into()));
+    let nobody = || Err(CommandError::NotExecuted("no sentinel could be reached".into()));
     first_success(asked).await.unwrap_or_else(nobody)
 }
 
@@ -241,8 +248,12 @@ async fn query_sentinel(
     let mut command = cmd("SENTINEL");
     command.arg("GET-MASTER-ADDR-BY-NAME").arg(name);
     let reply = run_query(&connection, &command).await?;
-    let unknown =
-        || CommandError::NotExecuted(format!("the sentinel {address} knows no master `{name}`"));
+    let unknown = || {
+        CommandError::NotExecuted(format!(
+            "the sentinel {address} knows no master `{name}`: check the option `sentinel` of \
+             the URL"
+        ))
+    };
     let Value::Array(master) = reply else { return Err(unknown()) };
     let read = || {
         let host = text_of(master.first()?)?.to_owned();

@@ -64,7 +64,7 @@ impl ServerInfo {
         }
         let is_meant = matches!(topology, Topology::Cluster(_));
         (self.is_cluster && !is_meant)
-            .then(|| "the server belongs to a cluster: add `cluster=1`".into())
+            .then(|| "the server belongs to a cluster: add `cluster=1` to the URL".into())
     }
 
     /// What acknowledged writes survive, and the settings that weaken that.

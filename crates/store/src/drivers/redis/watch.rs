@@ -275,7 +275,11 @@ impl RedisInner {
         if reply.first().and_then(text_of) == Some("GAP") {
             return Ok(None);
         }
-        let unreadable = || CommandError::NotExecuted("unexpected answer of a script".into());
+        let unreadable = || {
+            CommandError::NotExecuted(
+                "Redis returned an unexpected result for a script of Tenure".into(),
+            )
+        };
         let Ok([_, last, Value::Array(found)]) = <[Value; 3]>::try_from(reply) else {
             return Err(unreadable());
         };

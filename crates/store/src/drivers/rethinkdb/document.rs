@@ -125,8 +125,9 @@ pub(super) fn topic_id(topic: &Topic) -> String {
 /// 16 random characters that are valid in names of tables.
 pub(super) fn random_id() -> Result<String, ReqlError> {
     let mut random = [0; 8];
-    getrandom::fill(&mut random)
-        .map_err(|error| ReqlError::NotSent(format!("no random numbers: {error}")))?;
+    getrandom::fill(&mut random).map_err(|error| {
+        ReqlError::NotSent(format!("cannot get random numbers from the operating system: {error}"))
+    })?;
     Ok(format!("{:016x}", u64::from_le_bytes(random)))
 }
 

@@ -124,7 +124,7 @@ impl ChangefeedReader {
                 }
             }
         }
-        Err(ReqlError::Failed("a reported write was not committed".into()))
+        Err(ReqlError::Failed("RethinkDB reported a change that it has not committed".into()))
     }
 
     async fn read_changefeed(&mut self) -> Result<(), ReqlError> {

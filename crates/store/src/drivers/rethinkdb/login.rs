@@ -38,7 +38,11 @@ pub(super) async fn log_in(
         .ok_or_else(|| ReqlError::Login("the server sent an invalid challenge".into()))?;
     let request = json!({ "authentication": proof.request });
     if exchange(socket, format!("{request}\0").as_bytes()).await? != proof.expected_response {
-        return Err(ReqlError::Login("the server does not know the password".into()));
+        return Err(ReqlError::Login(
+            "the server could not prove that it knows the password: check the host and port \
+             in the URL"
+                .into(),
+        ));
     }
     Ok(())
 }

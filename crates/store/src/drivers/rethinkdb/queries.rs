@@ -50,7 +50,7 @@ impl Queries {
         let invalid = |why: &str| Err(BadUrl::Part { part: "the path", why: why.into() });
         if !name.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '-')) {
             return invalid(
-                "may have only letters, digits, `_` and `-`; in a password, write `/` as %2F",
+                "must have only letters, digits, `_` and `-`; in a password, write `/` as %2F",
             );
         }
         if name == "rethinkdb" {

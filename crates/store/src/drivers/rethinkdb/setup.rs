@@ -35,7 +35,10 @@ async fn check_table(client: &Arc<Client>) -> Result<Survives, ReqlError> {
     }
     let why = match client.run::<Value>(&queries.read_format()).await?["version"].as_u64() {
         Some(FORMAT_VERSION) => return Ok(survives),
-        Some(other) => format!("has the format {other}, and this program knows {FORMAT_VERSION}"),
+        Some(other) => format!(
+            "has the format {other}, but this program needs {FORMAT_VERSION}: use the \
+             version of Tenure that created it, or another database"
+        ),
         None => "contains documents of another program: use another database".to_owned(),
     };
     Err(ReqlError::Refused(format!("the table `{TABLE_NAME}` {why}")))
@@ -47,7 +50,7 @@ fn check_config(config: &Value) -> Result<Survives, ReqlError> {
     {
         if config[setting] != needed {
             return Err(ReqlError::Refused(format!(
-                "the table `{TABLE_NAME}` has `{setting}: {}`, and needs \"{needed}\"",
+                "the table `{TABLE_NAME}` has `{setting}: {}`, but must have \"{needed}\"",
                 config[setting]
             )));
         }

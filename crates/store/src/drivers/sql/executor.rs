@@ -121,7 +121,11 @@ impl<C: SqlDialect> SqlExecutor for Pool<C> {
             };
             match classify::<C, ()>(Err(failed)) {
                 Some(Err(error)) => error,
-                _ => StoreError::Unavailable("the table has been locked for too long".into()),
+                _ => StoreError::Unavailable(
+                    "another transaction has locked the table for too long; try again when \
+                     it has ended"
+                        .into(),
+                ),
             }
         };
         if let Some(setting) = C::WITHOUT_TIMEOUT {

@@ -151,7 +151,7 @@ impl<H: Host> Connect for Hosts<H> {
     type Connection = H::Connection;
 
     async fn connect(&self) -> Result<H::Connection, ConnectError> {
-        let mut last_error = ConnectError::Timeout("no host was tried".into());
+        let mut last_error = ConnectError::Timeout("no host of the URL could be reached".into());
         let first = self.current.load(Ordering::Relaxed);
         let mut untried = (first..self.hosts.len()).chain(0..first);
         let mut attempts = FuturesUnordered::new();

@@ -40,7 +40,12 @@ pub(super) fn read(cursor: &Cursor, id: &str, partitions: usize) -> Option<Vec<u
 
 pub(super) fn key_of(bytes: Vec<u8>) -> Result<Key, StoreError> {
     let key = String::from_utf8(bytes).ok().and_then(|text| Key::new(&text).ok());
-    key.ok_or_else(|| StoreError::Refused("the tables contain an invalid key".into()))
+    key.ok_or_else(|| {
+        StoreError::Refused(
+            "Tenure's tables contain an invalid key: check whether another program writes to them"
+                .into(),
+        )
+    })
 }
 
 #[cfg(test)]

@@ -166,13 +166,18 @@ impl<C: Connect> Pool<C> {
                 break;
             }
         }
-        let why = "it keeps conflicting with other transactions, or the primary changes";
+        let why = "the request keeps conflicting with other transactions, or the primary keeps \
+            changing; try again";
         Err(StoreError::Unavailable(why.into()))
     }
 
     async fn take_until(&self, deadline: Instant) -> Result<PooledConnection<'_, C>, ConnectError> {
         let busy = |_| {
-            ConnectError::Timeout(format!("all connections have been busy for {:?}", self.timeout))
+            ConnectError::Timeout(format!(
+                "all connections have been busy for {:?}: check the load of the database, or \
+                 raise `connections` in the URL",
+                self.timeout
+            ))
         };
         let permit = timeout_at(deadline, self.permits.acquire()).await.map_err(busy)?;
         let permit = permit.expect("the pool's semaphore is never closed");

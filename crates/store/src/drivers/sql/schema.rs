@@ -13,8 +13,8 @@ pub(crate) fn check_version(url: &StoreUrl, version: Option<&str>) -> Result<(),
         Some(other) => Err(unfit(
             url,
             format!(
-                "its tables have version {other}, but this program needs {VERSION}: use the \
-                program that created them, or another database"
+                "its tables have version {other}, but this program needs {VERSION}: use \
+                 the version of Tenure that created them, or another database"
             ),
         )),
     }
@@ -27,7 +27,11 @@ pub(crate) fn unfit(url: &StoreUrl, why: impl Into<String>) -> OpenError {
 /// A random id for new tables.
 pub(crate) fn new_id() -> Result<String, StoreError> {
     let mut random = [0; 8];
-    let unavailable = |error| StoreError::Unavailable(format!("no random numbers: {error}"));
+    let unavailable = |error| {
+        StoreError::Unavailable(format!(
+            "cannot get random numbers from the operating system: {error}"
+        ))
+    };
     getrandom::fill(&mut random).map_err(unavailable)?;
     Ok(format!("{:016x}", u64::from_be_bytes(random)))
 }

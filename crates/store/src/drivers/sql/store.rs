@@ -44,7 +44,11 @@ impl<T: Tables> SqlStore<T> {
         let keys: Vec<_> = keys.iter().map(|key| (partition(key, T::PARTITIONS), key)).collect();
         let states = if keys.is_empty() { Vec::new() } else { self.0.tables.get(&keys).await? };
         if states.len() != keys.len() {
-            return Err(StoreError::Unavailable("the tables lack a counter".into()));
+            return Err(StoreError::Unavailable(
+                "a row with a change counter is missing from Tenure's tables: check whether \
+                 another program writes to them"
+                    .into(),
+            ));
         }
         let found = |state| match state {
             (_, Some(revision), Some(value)) => Ok(Found::Row(versioned(revision, value)?)),

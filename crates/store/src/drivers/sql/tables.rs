@@ -198,6 +198,11 @@ pub(super) struct Trimming {
 
 /// Converts a counter. Only this program writes the tables, and its counters are never negative.
 pub(crate) fn number(counter: i64) -> Result<u64, StoreError> {
-    let strange = |_| StoreError::Refused(format!("a counter of the tables is {counter}"));
+    let strange = |_| {
+        StoreError::Refused(format!(
+            "a counter in Tenure's tables is negative ({counter}): check whether another program \
+             writes to them"
+        ))
+    };
     u64::try_from(counter).map_err(strange)
 }

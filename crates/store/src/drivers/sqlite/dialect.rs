@@ -22,7 +22,7 @@ pub(crate) async fn executor(
     let path = setup::file_path(url)?;
     setup::check_local(url, &path)?;
     if matches!(path.try_exists(), Ok(false)) {
-        let why = "the file does not exist".to_owned();
+        let why = "the file does not exist: check the path in the URL".to_owned();
         return Err(OpenError::Unfit { url: url.to_string(), why });
     }
     let file = setup::file_options(&path)

@@ -287,9 +287,11 @@ async fn before_commit<T>(
             Err(StoreError::Full { why: error.to_string(), is_unknown: false })
         }
         Ok(Err(error)) => Err(StoreError::Unavailable(error.to_string())),
-        Err(_) => {
-            Err(StoreError::Unavailable("another program has locked the file for too long".into()))
-        }
+        Err(_) => Err(StoreError::Unavailable(
+            "another program has locked the file for too long; try again when its \
+             transaction has ended"
+                .into(),
+        )),
     }
 }
 

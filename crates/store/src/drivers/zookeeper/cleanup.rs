@@ -158,7 +158,7 @@ impl Tree {
             }
         }
         Err(StoreError::Unavailable(format!(
-            "{ATTEMPTS_MAX} attempts conflicted with other writes"
+            "{ATTEMPTS_MAX} attempts conflicted with other writes; try again"
         )))
     }
 

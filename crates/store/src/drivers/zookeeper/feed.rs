@@ -45,7 +45,11 @@ impl Tree {
         let path = self.layout.segment(generation.segment);
         let stat = self.session.ask(|client| async move { client.check_stat(&path).await }).await?;
         // Segments are deleted only long after the feed has moved on.
-        let why = || StoreError::Unavailable("the feed moved on while it was read".into());
+        let why = || {
+            StoreError::Unavailable(
+                "the list of changes in ZooKeeper changed while it was read; try again".into(),
+            )
+        };
         let number = entries_of(&stat.ok_or_else(why)?);
         Ok((generation, FeedPosition { segment: generation.segment, number }))
     }

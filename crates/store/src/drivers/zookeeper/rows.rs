@@ -139,7 +139,7 @@ impl Tree {
             }
         }
         Err(StoreError::Unavailable(format!(
-            "{ATTEMPTS_MAX} attempts conflicted with other writes"
+            "{ATTEMPTS_MAX} attempts conflicted with other writes; try again"
         )))
     }
 
@@ -167,8 +167,9 @@ impl Tree {
             .and_then(|()| self.add_entry(&mut group, &entry, generation.segment))
             .map_err(client_error)?;
         let results = self.session.commit(group.commit()).await?;
-        let (stat, number) =
-            outcome(&results).ok_or_else(|| StoreError::Unknown("unexpected answer".into()))?;
+        let (stat, number) = outcome(&results).ok_or_else(|| {
+            StoreError::Unknown("ZooKeeper sent an unexpected response to a write".into())
+        })?;
         self.note_bytes(entry.len());
         self.remember(key, value.is_none(), tag.generation, &stat);
         Ok((tag.revision(order(stat.mzxid)), number))
@@ -255,7 +256,7 @@ impl Tree {
             self.read_generation().await?;
         }
         Err(StoreError::Unavailable(format!(
-            "{ATTEMPTS_MAX} attempts conflicted with other writes"
+            "{ATTEMPTS_MAX} attempts conflicted with other writes; try again"
         )))
     }
 
@@ -352,12 +353,23 @@ pub(super) fn versioned(row: Vec<u8>, stat: &Stat, generation: i32) -> Option<Ve
 
 fn generation_of(segment: &[u8], stat: &Stat) -> Result<Generation, StoreError> {
     let segment = std::str::from_utf8(segment).ok().and_then(|segment| segment.parse().ok());
-    let why = || StoreError::Refused("the tree's generation is not a number".into());
+    let why = || {
+        StoreError::Refused(
+            "a counter in Tenure's znodes is not a number: check whether another program writes \
+             to them"
+                .into(),
+        )
+    };
     Ok(Generation { version: stat.version, segment: segment.ok_or_else(why)? })
 }
 
 fn read_of(results: Vec<MultiReadResult>) -> Result<KeyState, StoreError> {
-    let why = || StoreError::Refused("nodes of the tree are missing".into());
+    let why = || {
+        StoreError::Refused(
+            "some of Tenure's znodes are missing: check whether another program has deleted them"
+                .into(),
+        )
+    };
     let mut results = results.into_iter().map(|result| match result {
         MultiReadResult::Data { data, stat } => Ok((data, stat)),
         MultiReadResult::Error { err } => Err(err),

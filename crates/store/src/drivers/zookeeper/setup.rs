@@ -30,7 +30,9 @@ pub(crate) async fn open(url: &StoreUrl) -> Result<ZooKeeper, OpenError> {
     let timeout = options::timeout(url)?;
     let tls = options::tls(url)?;
     if tls.as_ref().is_some_and(|tls| tls.authority.is_none()) {
-        let why = "is required with `tls`: the certificate file of the trusted authority".into();
+        let why =
+            "is required with `tls`: add `ca=FILE` with the certificate of the trusted authority"
+                .into();
         return Err(BadUrl::Part { part: "the option `ca`", why }.into());
     }
     let layout = TreeLayout { root: root(url)? };
@@ -82,7 +84,9 @@ impl TreeError {
         let url = url.to_string();
         match self {
             TreeError::Credentials => {
-                let why = "the tree belongs to another user".into();
+                let why = "the znodes at this path belong to another user: check the user and \
+                    password, or use another path"
+                    .into();
                 OpenError::Credentials { url, why }
             }
             TreeError::Unfit(why) | TreeError::Error(StoreError::Refused(why)) => {
@@ -147,7 +151,7 @@ fn root(url: &StoreUrl) -> Result<String, BadUrl> {
     if path.split('/').any(is_bad) || path.chars().any(char::is_control) {
         return Err(BadUrl::Part {
             part: "the path",
-            why: format!("is not a valid path: `{path}`"),
+            why: format!("must be a valid ZooKeeper path, not `{path}`"),
         });
     }
     Ok(format!("/{path}"))
@@ -173,7 +177,10 @@ async fn find_or_create_tree(
     match (name, made) {
         (Some(name), _) => Ok(name),
         (None, Err(MultiError::Error(error))) => Err(error.into()),
-        (None, _) => Err(TreeError::Unfit(format!("`{}` contains other nodes", layout.root))),
+        (None, _) => Err(TreeError::Unfit(format!(
+            "`{}` contains other nodes than Tenure's: use a new or empty path in the URL",
+            layout.root
+        ))),
     }
 }
 
