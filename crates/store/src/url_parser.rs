@@ -95,11 +95,38 @@ fn translate_as_libpq(mut url: StoreUrl, environment: Environment<'_>) -> Result
         let defaults = sqlx::postgres::PgConnectOptions::new_without_pgpass();
         add_defaults(&mut url, defaults.get_host(), defaults.get_username());
     }
+    check_libpq_variables(&url, environment)?;
     url = translate("postgresql", url, environment)?;
     if url.path.is_empty() {
         url.path = url.user.clone().unwrap_or_default();
     }
     Ok(url)
+}
+
+/// Names the variable if an invalid option has come from one: the user would not find the mistake in the URL.
+fn check_libpq_variables(url: &StoreUrl, environment: Environment<'_>) -> Result<(), BadUrl> {
+    let used_value = |name: &str, option: &str| {
+        environment(name).filter(|value| url.option(option) == Some(value.as_str()))
+    };
+    if let Some(mode) = used_value("PGSSLMODE", "sslmode")
+        && Encryption::parse(&mode).is_none()
+    {
+        let why = format!(
+            "comes from the variable PGSSLMODE, which must be `disable`, `allow`, `prefer`, \
+             `require`, `verify-ca` or `verify-full`, not `{mode:.40}`"
+        );
+        return Err(BadUrl::Part { part: "the TLS mode", why });
+    }
+    if let Some(ports) = used_value("PGPORT", "port")
+        && ports.split(',').any(|port| read_port(port).is_err())
+    {
+        let why = format!(
+            "comes from the variable PGPORT, which must be a number from 1 to 65535, not \
+             `{ports:.40}`"
+        );
+        return Err(BadUrl::Part { part: "the port", why });
+    }
+    Ok(())
 }
 
 fn add_defaults(url: &mut StoreUrl, host: &str, user: &str) {

@@ -79,6 +79,19 @@ fn a_demand_that_cannot_be_met_is_rejected() {
 }
 
 #[test]
+fn an_invalid_variable_is_named_unless_the_url_overrides_it() {
+    for invalid in ["PGSSLMODE", "PGPORT"] {
+        let environment = |name: &str| (name == invalid).then(|| "bogus".to_owned());
+        let of_store = parse_for_store("postgresql://h", &environment);
+        for parsed in [of_store, parse_for_guard("postgres://h", &environment)] {
+            let said = parsed.unwrap_err().to_string();
+            assert!(said.contains(invalid) && said.contains("`bogus`"), "{said}");
+        }
+        assert!(parse_for_guard("postgres://h:1?sslmode=require", &environment).is_ok());
+    }
+}
+
+#[test]
 fn secrets_of_other_clients_are_not_shown() {
     for text in [
         "host=h password=secret",
