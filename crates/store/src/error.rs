@@ -71,10 +71,9 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Adds what would help, if a client library reports an error of TLS and names no option.
+    /// Adds what would help, if a client library reports an error of TLS.
     pub(crate) fn with_certificate_advice(mut self) -> Self {
         if let OpenError::Unavailable { why, .. } | OpenError::Unfit { why, .. } = &mut self
-            && !why.contains("option")
             && let Some(advice) = certificate_advice(why)
         {
             *why = format!("{why} ({advice})");

@@ -39,7 +39,6 @@ impl ReqlError {
     pub(super) fn from_handshake(error: std::io::Error) -> Self {
         let hint = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
             Some(rustls::Error::InvalidMessage(_)) => ": the server may not use TLS",
-            Some(rustls::Error::AlertReceived(_)) => ": check the options `cert` and `key`",
             Some(rustls::Error::InvalidCertificate(_)) => {
                 ": it must be issued by `ca`, name the host as a subjectAltName, and have CA:FALSE"
             }
