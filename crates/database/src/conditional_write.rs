@@ -11,10 +11,11 @@ use tenure_core::{SubmitError, Unready};
 use tenure_store::{Expected, Found, Key, KeyWrite, Revision, StoreError, Written};
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error};
+use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
 use crate::record::Authorship;
-use crate::scheduler::{Flows, is_overload};
+use crate::scheduler::Flows;
 
 /// How long after a read that found no record a write may still assume that there is none.
 pub(crate) const ABSENCE_TRUSTED_FOR: Duration = Duration::from_secs(60);
@@ -76,8 +77,7 @@ impl Context {
                     WriteOutcome::Failed(SubmitError::Unavailable(Unready::StoreDown))
                 };
             }
-            let written = self.send(flows, &write).await;
-            match written {
+            match self.send(flows, &write).await {
                 Ok(Written::At(revision)) => return WriteOutcome::Written(revision),
                 Ok(Written::Conflict) if !unsettled => return WriteOutcome::Conflict,
                 Ok(Written::Conflict) => {
@@ -87,25 +87,26 @@ impl Context {
                         return outcome;
                     }
                 }
-                Err(error) if is_overload(&error) && !unsettled => {
+                Err(CallError::Overloaded) if !unsettled => {
                     return WriteOutcome::Failed(SubmitError::Unavailable(Unready::Overloaded));
                 }
                 // An earlier attempt may have been executed.
-                Err(StoreError::Refused(_)) if unsettled => return WriteOutcome::Unknown,
-                Err(StoreError::Full { is_unknown: false, .. }) if !unsettled => {
+                Err(CallError::Store(StoreError::Refused(_))) if unsettled => {
+                    return WriteOutcome::Unknown;
+                }
+                Err(CallError::Store(StoreError::Full { is_unknown: false, .. })) if !unsettled => {
                     return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StorageFull));
                 }
-                Err(StoreError::Refused(why)) => {
+                Err(CallError::Store(StoreError::Refused(why))) => {
                     tracing::warn!(event = "write_refused", key = %write.key, why);
                     return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StoreRefused));
                 }
-                Err(StoreError::Unknown(_)) if self.has(InjectedBug::TakesUnknownForFailure) => {
+                Err(CallError::Store(StoreError::Unknown(_)))
+                    if self.has(InjectedBug::TakesUnknownForFailure) =>
+                {
                     return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StoreDown));
                 }
-                Err(StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. }) => {
-                    unsettled = true
-                }
-                Err(StoreError::Unavailable(_) | StoreError::Full { .. }) => {}
+                Err(error) => unsettled |= error.is_unknown(),
             }
             if self.now().since(started_at) >= REQUEST_TIMEOUT {
                 if !unsettled {
@@ -126,12 +127,12 @@ impl Context {
         &self,
         flows: &Flows,
         write: &ConditionalWrite<'_>,
-    ) -> Result<Written, StoreError> {
+    ) -> Result<Written, CallError> {
         let ConditionalWrite { key, expected, .. } = *write;
         let (key, value) = (key.clone(), write.value.clone());
         let floor = write.floor.filter(|_| value.is_some());
         let written = self.write_in_batch(flows, KeyWrite { key, value, expected, floor }).await;
-        if written.as_ref().is_err_and(is_overload) {
+        if matches!(written, Err(CallError::Overloaded)) {
             return written;
         }
         self.metrics.wrote(&written);
@@ -147,7 +148,7 @@ impl Context {
         key: &Key,
         value: Option<Bytes>,
         expected: Expected,
-    ) -> Result<Written, StoreError> {
+    ) -> Result<Written, CallError> {
         self.send(flows, &ConditionalWrite { key, value, expected, floor: None }).await
     }
 

@@ -9,12 +9,13 @@ use tenure_core::{FormatVersion, ReachedLimits, SubmitError, Unready, WallTime, 
 use tenure_runtime::{Moment, Runtime};
 use tenure_store::{Found, Key, KeyWrite, Listed, Page, Prefix, Reads, Store, StoreError, Written};
 
+use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::maintenance_timers::MaintenanceTimers;
 use crate::metrics::Metrics;
 use crate::options::{Scope, Settings};
 use crate::record::{Author, BASE_FORMAT, BadRecord};
-use crate::scheduler::{Batcher, Flows, Scheduler, is_overload};
+use crate::scheduler::{Batcher, Flows, Scheduler};
 use crate::status::Health;
 
 /// How long a request is tried before its caller gets an error.
@@ -155,9 +156,9 @@ impl Context {
         Author { writer: self.writer, serial }
     }
 
-    pub(crate) async fn get(&self, flows: &Flows, key: &Key) -> Result<Found, StoreError> {
+    pub(crate) async fn get(&self, flows: &Flows, key: &Key) -> Result<Found, CallError> {
         let found = Box::pin(self.reads.execute(flows, key, self.batch_keys_max)).await;
-        if !found.as_ref().is_err_and(is_overload) {
+        if !matches!(found, Err(CallError::Overloaded)) {
             self.metrics.read(found.is_ok());
         }
         self.note_response(&found);
@@ -169,7 +170,7 @@ impl Context {
         flows: &Flows,
         prefix: &Prefix,
         page: Page,
-    ) -> Result<Listed, StoreError> {
+    ) -> Result<Listed, CallError> {
         let listed = self.scheduler.run(flows, self.store.list(prefix, page)).await;
         self.note_response(&listed);
         listed
@@ -178,10 +179,11 @@ impl Context {
     /// Waits before a failed read is repeated, or returns the error for its caller.
     pub(crate) async fn pause_after(
         &self,
-        error: StoreError,
+        error: CallError,
         began: Moment,
     ) -> Result<(), SubmitError> {
-        let is_final = is_overload(&error) || matches!(error, StoreError::Refused(_));
+        let is_final =
+            matches!(error, CallError::Overloaded | CallError::Store(StoreError::Refused(_)));
         if is_final || self.now().since(began) >= REQUEST_TIMEOUT || self.health.is_stopping() {
             return Err(read_error(error));
         }
@@ -194,7 +196,7 @@ impl Context {
         &self,
         flows: &Flows,
         write: KeyWrite,
-    ) -> Result<Written, StoreError> {
+    ) -> Result<Written, CallError> {
         Box::pin(self.writes.execute(flows, &write, self.batch_writes_max())).await
     }
 
@@ -209,11 +211,11 @@ impl Context {
     }
 
     /// Records whether the database answered a request.
-    pub(crate) fn note_response<T>(&self, result: &Result<T, StoreError>) {
-        if result.as_ref().is_err_and(is_overload) {
+    pub(crate) fn note_response<T>(&self, result: &Result<T, CallError>) {
+        if matches!(result, Err(CallError::Overloaded)) {
             return;
         }
-        let answered = matches!(result, Ok(_) | Err(StoreError::Refused(_)));
+        let answered = matches!(result, Ok(_) | Err(CallError::Store(StoreError::Refused(_))));
         let now = self.now();
         if !answered {
             // The outage began with its first failure, which may be recorded already.
@@ -268,20 +270,32 @@ impl Context {
 }
 
 /// The error for the caller of a request whose read failed.
-pub(crate) fn read_error(error: StoreError) -> SubmitError {
+pub(crate) fn read_error(error: CallError) -> SubmitError {
     SubmitError::Unavailable(match error {
-        _ if is_overload(&error) => Unready::Overloaded,
-        StoreError::Refused(why) => {
+        CallError::Overloaded => Unready::Overloaded,
+        CallError::Store(StoreError::Refused(why)) => {
             tracing::warn!(event = "read_refused", why);
             Unready::StoreRefused
         }
-        StoreError::Unavailable(_) | StoreError::Unknown(_) => Unready::StoreDown,
-        StoreError::Full { .. } => Unready::StorageFull,
+        CallError::Store(StoreError::Unavailable(_) | StoreError::Unknown(_)) => Unready::StoreDown,
+        CallError::Store(StoreError::Full { .. }) => Unready::StorageFull,
     })
 }
 
+/// The error for the caller whose message was not acknowledged.
+pub(crate) fn publish_error(error: CallError) -> SubmitError {
+    match error {
+        _ if error.is_unknown() => SubmitError::Unknown,
+        CallError::Store(StoreError::Refused(why)) => {
+            tracing::error!(event = "message_refused", why);
+            SubmitError::Unavailable(Unready::StoreRefused)
+        }
+        not_executed => read_error(not_executed),
+    }
+}
+
 /// Logs that a record cannot be read, and returns the error that stands for it.
-pub(crate) fn unreadable_record(error: BadRecord) -> StoreError {
+pub(crate) fn unreadable_record(error: BadRecord) -> CallError {
     tracing::error!(event = "record_unreadable", %error);
-    StoreError::Refused(error.to_string())
+    CallError::Store(StoreError::Refused(error.to_string()))
 }

@@ -15,10 +15,10 @@ use tenure_core::{
     ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId, SessionReceiver,
     SessionView, Stats, SubmitError, TableName, TableView, TablesView, Token, Usage, WallTime,
 };
-use tenure_store::{Cursor, Store, StoreError, Topic};
+use tenure_store::{Cursor, Store, Topic};
 use tokio::sync::watch;
 
-use crate::context::read_error;
+use crate::context::{publish_error, read_error};
 use crate::coordinator::Coordinator;
 use crate::error::OpenError;
 use crate::feed::Subscription;
@@ -434,12 +434,13 @@ impl Database {
     }
 
     /// Sends a message through the database.
-    pub async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
+    pub async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), SubmitError> {
         let context = &self.coordinator.context;
         context
             .scheduler
             .run(&self.flows(Flow::MESSAGE), context.store.publish(topic, message))
             .await
+            .map_err(publish_error)
     }
 
     /// The database itself, for subscriptions to messages.

@@ -1,4 +1,4 @@
-//! Why a database could not be opened.
+//! Why a database could not be opened, or a call of it has failed.
 
 use tenure_core::FormatVersion;
 use tenure_store::StoreError;
@@ -27,4 +27,36 @@ pub enum OpenError {
         /// What is wrong.
         why: String,
     },
+}
+
+/// Why a call that passes the scheduler has failed.
+#[derive(Clone, Debug)]
+pub(crate) enum CallError {
+    /// The scheduler had no room, and has not sent the call. That says nothing about the health of the database.
+    Overloaded,
+    Store(StoreError),
+}
+
+impl CallError {
+    /// Whether the call may have been executed.
+    pub(crate) fn is_unknown(&self) -> bool {
+        matches!(self, CallError::Store(error) if error.is_unknown())
+    }
+}
+
+impl From<StoreError> for CallError {
+    fn from(error: StoreError) -> Self {
+        CallError::Store(error)
+    }
+}
+
+impl From<CallError> for OpenError {
+    fn from(error: CallError) -> Self {
+        OpenError::Store(match error {
+            CallError::Overloaded => {
+                StoreError::Unavailable("too many requests wait for it".into())
+            }
+            CallError::Store(error) => error,
+        })
+    }
 }

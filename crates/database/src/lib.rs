@@ -80,5 +80,4 @@ pub use metrics::Metrics;
 #[cfg(feature = "injected-bugs")]
 pub use options::Settings;
 pub use options::{Observer, Options, Scope};
-pub use scheduler::is_overload;
 pub use status::DatabaseStatus;

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_runtime::Moment;
-use tenure_store::{StoreError, Written};
+use tenure_store::Written;
+
+use crate::error::CallError;
 
 /// The minimum is kept for this long at least.
 const WINDOW: Duration = Duration::from_secs(60);
@@ -83,7 +85,7 @@ impl Metrics {
         count.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn wrote(&self, written: &Result<Written, StoreError>) {
+    pub(crate) fn wrote(&self, written: &Result<Written, CallError>) {
         let count = match written {
             Ok(Written::At(_)) => &self.writes,
             Ok(Written::Conflict) => &self.conflicts,

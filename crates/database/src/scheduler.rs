@@ -20,18 +20,13 @@ use tenure_runtime::{Moment, Runtime};
 use tenure_store::StoreError;
 use tokio::sync::oneshot;
 
+use crate::error::CallError;
 pub(crate) use batcher::Batcher;
 pub(crate) use flow::{Activity, Flow, Flows};
 use queue::{CallOrder, CallQueue, QUEUED_MAX};
 
 /// How long a call waits for its slot.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-const OVERLOADED: &str = "too many requests wait for it";
-
-/// Whether the scheduler has refused a call. That says nothing about the health of the database.
-pub fn is_overload(error: &StoreError) -> bool {
-    matches!(error, StoreError::Unavailable(why) if why == OVERLOADED)
-}
 
 pub(crate) struct Scheduler {
     runtime: Arc<dyn Runtime>,
@@ -73,7 +68,7 @@ impl Scheduler {
         self: &Arc<Self>,
         flows: &Flows,
         call: impl Future<Output = Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
+    ) -> Result<T, CallError> {
         self.slot(&self.call(flows, false)).await?.run(call).await
     }
 
@@ -84,18 +79,17 @@ impl Scheduler {
         Call { flows, order, deadline: self.runtime.now() + WAIT_MAX, successes }
     }
 
-    async fn slot(self: &Arc<Self>, call: &Call<'_>) -> Result<CallSlot, StoreError> {
+    async fn slot(self: &Arc<Self>, call: &Call<'_>) -> Result<CallSlot, CallError> {
         match self.runtime.until(call.deadline, self.wait(call.flows, call.order)).await {
             Some(Some(slot)) => return Ok(slot),
             Some(None) => self.reached.count("database_queue", QUEUED_MAX),
             None if self.successes.load(Relaxed) == call.successes => {
-                return Err(StoreError::Unavailable(
-                    "it has not responded to earlier requests, so this one was not sent".into(),
-                ));
+                let why = "it has not responded to earlier requests, so this one was not sent";
+                return Err(StoreError::Unavailable(why.into()).into());
             }
             None => self.reached.count("database_calls", self.calls_max),
         }
-        Err(StoreError::Unavailable(OVERLOADED.into()))
+        Err(CallError::Overloaded)
     }
 
     /// Waits in all flows, for the first slot. `None`: all are full.
@@ -131,10 +125,10 @@ impl CallSlot {
     async fn run<T>(
         &self,
         call: impl Future<Output = Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
+    ) -> Result<T, CallError> {
         let result = call.await;
         self.scheduler.successes.fetch_add(u64::from(result.is_ok()), Relaxed);
-        result
+        result.map_err(CallError::Store)
     }
 }
 

@@ -7,6 +7,8 @@ use tenure_core::Unready;
 use tenure_store::{Capabilities, StoreError, Written};
 use tokio::sync::{Notify, watch};
 
+use crate::error::CallError;
+
 /// Consecutive failed requests after which the database counts as unavailable.
 const FAILURES_MAX: u32 = 3;
 
@@ -77,9 +79,9 @@ impl Health {
     }
 
     /// Records whether the database answered a request.
-    pub(crate) fn note_response<T>(&self, result: &Result<T, StoreError>) {
+    pub(crate) fn note_response<T>(&self, result: &Result<T, CallError>) {
         self.update(|failures| match result {
-            Err(StoreError::Unavailable(_) | StoreError::Unknown(_)) => {
+            Err(CallError::Store(StoreError::Unavailable(_) | StoreError::Unknown(_))) => {
                 failures.requests = failures.requests.saturating_add(1);
             }
             _ => failures.requests = 0,
@@ -87,13 +89,13 @@ impl Health {
     }
 
     /// Records the result of a write. A full database may still change and delete records.
-    pub(crate) fn note_write(&self, written: &Result<Written, StoreError>, is_creation: bool) {
+    pub(crate) fn note_write(&self, written: &Result<Written, CallError>, is_creation: bool) {
         self.update(|failures| match written {
             Ok(Written::At(_)) if is_creation => *failures = Failures::default(),
             Ok(Written::At(_)) => failures.writes = 0,
             Ok(Written::Conflict) => {}
-            Err(error) if error.is_full() => failures.full = Some(error.clone()),
-            Err(StoreError::Refused(_)) => failures.has_refused = true,
+            Err(CallError::Store(error)) if error.is_full() => failures.full = Some(error.clone()),
+            Err(CallError::Store(StoreError::Refused(_))) => failures.has_refused = true,
             Err(_) => failures.writes = failures.writes.saturating_add(1),
         });
     }

@@ -17,6 +17,7 @@ use tenure_store::{
 use tokio::sync::watch;
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
+use crate::error::CallError;
 use crate::feed::{DirectReader, Event, Feed, Subscription};
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
@@ -137,7 +138,7 @@ impl Watcher {
     }
 
     /// Returns the revision of the test record, if it is among them.
-    async fn read_records(&self, flow: Flow, prefix: &Prefix) -> Result<Option<u64>, StoreError> {
+    async fn read_records(&self, flow: Flow, prefix: &Prefix) -> Result<Option<u64>, CallError> {
         let (flows, mut after, mut test_revision) = (&flow.into(), None, None);
         loop {
             let page = Page { after: after.take(), limit: PAGE_RECORDS_MAX };
@@ -158,7 +159,7 @@ impl Watcher {
 
     /// Reads all records, and returns the changes from there on. The watch runs during the list: a database may keep too few
     /// changes of a busy lock to report them afterwards.
-    pub(crate) async fn read_everything(&self) -> Result<Changes, StoreError> {
+    pub(crate) async fn read_everything(&self) -> Result<Changes, CallError> {
         loop {
             let cursor = self.current_cursor().await?;
             let mut changes = self.context.store.watch(everything(), cursor.clone());
@@ -326,7 +327,7 @@ impl Watcher {
     }
 
     /// The cursor after the latest change in the database.
-    pub(crate) async fn current_cursor(&self) -> Result<Cursor, StoreError> {
+    pub(crate) async fn current_cursor(&self) -> Result<Cursor, CallError> {
         // Some drivers visit all keys of a prefix, however short the page is.
         let unused = Prefix::new("unused/").expect("a word is a prefix");
         let page = Page { after: None, limit: 1 };
@@ -361,7 +362,8 @@ impl Watcher {
                 drop(response.await);
             }
             if self.context.health.needs_test_write()
-                && let Err(StoreError::Refused(_)) = self.write_test_record().await
+                && let Err(CallError::Store(StoreError::Refused(_))) =
+                    self.write_test_record().await
             {
                 self.context.health.report_refusing();
             }
@@ -369,7 +371,7 @@ impl Watcher {
     }
 
     /// Creates a record, as a new lock would. The record of the last test is deleted first.
-    async fn write_test_record(&self) -> Result<(), StoreError> {
+    async fn write_test_record(&self) -> Result<(), CallError> {
         let flows = &Flow::HEALTH.into();
         let key = &Key::new(TEST_RECORD).expect("a word is a key");
         if let Found::Row(last) = self.context.get(flows, key).await? {

@@ -25,11 +25,11 @@ KEYS, VALUES = ["a", "b", "c\x01", "g"], ["ann", "bob", "1"]
 # Parts of the errors that Redis does not have. None is about the keys that a command uses together.
 REJECTIONS = [
     "acquire a key with SET NX",
-    "a hash or sorted set names one exclusive holder",
+    "a hash or sorted set must name only one holder",
     "a sorted set needs a TTL",
-    "a release cannot depend on a TTL",
+    "a release must not depend on a TTL",
     "reads a TTL and changes the value",
-    "PUBLISH wakes waiters",
+    "acquires a lock must not PUBLISH",
     "cannot run this script",
     "has discarded the writes of this script",
 ]

@@ -8,6 +8,7 @@ use tenure_runtime::Moment;
 use tenure_store::{BATCH_BYTES_MAX, Store, StoreError};
 use tokio::sync::{Notify, oneshot};
 
+use crate::error::CallError;
 use crate::scheduler::batch_queue::{BatchQueue, MemberId};
 use crate::scheduler::batchable::Batchable;
 use crate::scheduler::delays::BATCH_DELAY_MAX;
@@ -19,7 +20,7 @@ const BATCHED_VALUE_BYTES_MAX: usize = BATCH_BYTES_MAX / 8;
 
 type SharedQueue<R> = Arc<Mutex<BatchQueue<Member<R>>>>;
 /// `None`: the request was not sent, or was skipped.
-type MemberResult<R> = Result<Option<<R as Batchable>::Response>, StoreError>;
+type MemberResult<R> = Result<Option<<R as Batchable>::Response>, CallError>;
 
 pub(crate) struct Batcher<R: Batchable> {
     store: Arc<dyn Store>,
@@ -64,7 +65,7 @@ impl<R: Batchable> Batcher<R> {
         flows: &Flows,
         request: &R,
         keys_max: usize,
-    ) -> Result<R::Response, StoreError> {
+    ) -> Result<R::Response, CallError> {
         let call = self.scheduler.call(flows, R::IS_WRITE);
         if keys_max > 1
             && request.value_bytes() <= BATCHED_VALUE_BYTES_MAX
@@ -97,9 +98,9 @@ impl<R: Batchable> Batcher<R> {
             // Another request of the batch may be the cause.
             Ok(Err(error)) if !error.is_unknown() && runtime.now() < call.deadline => Ok(None),
             Ok(result) => result,
-            Err(_) => Err(StoreError::Unknown(
+            Err(_) => Err(CallError::Store(StoreError::Unknown(
                 "Tenure stopped waiting before the database responded".into(),
-            )),
+            ))),
         }
     }
 
@@ -123,7 +124,7 @@ impl<R: Batchable> Batcher<R> {
         &self,
         call: &Call<'_>,
         member: &Membership<'_, R>,
-    ) -> Result<Option<CallSlot>, StoreError> {
+    ) -> Result<Option<CallSlot>, CallError> {
         if let Some(until) = member.delayed_until {
             self.scheduler.runtime.until(until, member.wakeup.notified()).await;
         }

@@ -11,6 +11,7 @@ use tenure_store::{Capabilities, Expected, Found, Key, Position, StoreError, Wri
 
 use super::{Progress, RETRY_DELAY, TEST_RECORD, Watcher, everything};
 use crate::context::{REQUEST_TIMEOUT, read_error};
+use crate::error::CallError;
 use crate::locks::stored::record::LOCKS;
 use crate::options::Scope;
 use crate::scheduler::Flow;
@@ -43,7 +44,7 @@ impl Watcher {
         result.unwrap_or(Err(SubmitError::Unavailable(Unready::StoreDown)))
     }
 
-    async fn await_watch(&self) -> Result<bool, StoreError> {
+    async fn await_watch(&self) -> Result<bool, CallError> {
         let (context, store) = (&self.context, &self.context.store);
         let Capabilities { total_order, native_watch, .. } = store.capabilities();
         if context.reads_may_be_stale {
@@ -65,7 +66,7 @@ impl Watcher {
     }
 
     /// Accepts no position before that of the watch: the read was stale, or the database has lost writes and a resync follows.
-    async fn latest_position(&self) -> Result<Option<Position>, StoreError> {
+    async fn latest_position(&self) -> Result<Option<Position>, CallError> {
         let store = &self.context.store;
         loop {
             let observed = self.progress.borrow().as_ref().map(|it| store.position(&it.cursor));
@@ -95,7 +96,7 @@ impl Watcher {
     }
 
     /// Writes the test record, and reads all records until the list includes that write.
-    async fn read_after_own_write(self: &Arc<Self>) -> Result<(), StoreError> {
+    async fn read_after_own_write(self: &Arc<Self>) -> Result<(), CallError> {
         let (started_at, own) = (self.context.now(), self.replace_test_record().await?);
         while self.read_records(Flow::SCAN, &everything()).await? < Some(own) {
             if self.context.now().since(started_at) >= REQUEST_TIMEOUT {
@@ -107,7 +108,7 @@ impl Watcher {
     }
 
     /// Returns the revision of the write.
-    async fn replace_test_record(&self) -> Result<u64, StoreError> {
+    async fn replace_test_record(&self) -> Result<u64, CallError> {
         let flows = &Flow::CATCH_UP.into();
         let (key, started_at) =
             (&Key::new(TEST_RECORD).expect("a word is a key"), self.context.now());
@@ -126,6 +127,8 @@ impl Watcher {
     }
 }
 
-fn stale_reads() -> StoreError {
-    StoreError::Unavailable("its reads keep returning outdated data; check its replication".into())
+fn stale_reads() -> CallError {
+    CallError::Store(StoreError::Unavailable(
+        "its reads keep returning outdated data; check its replication".into(),
+    ))
 }

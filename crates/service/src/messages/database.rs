@@ -5,9 +5,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use tenure_core::{KeyName, Message, MessageData, SubmitError, Topic, Unready};
+use tenure_core::{KeyName, Message, MessageData, SubmitError, Topic};
 use tenure_database::Database;
-use tenure_store::{Event, Store, StoreError};
+use tenure_store::{Event, Store};
 
 use super::topic_shard::TopicShard;
 use super::{MessageTransport, Messages, SHARDS_MAX, Shared};
@@ -29,7 +29,7 @@ impl MessageTransport for Database {
         Box::pin(async move {
             let name = name_of(shared.index_of(&message.topic));
             let published = self.for_key(key).publish(&name, encode(&message)).await;
-            published.map(|()| None).map_err(publish_error)
+            published.map(|()| None)
         })
     }
 
@@ -72,19 +72,6 @@ fn encode(message: &Message) -> Bytes {
 fn decode(bytes: &[u8]) -> Option<Message> {
     let (topic, data) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
     Some(Message { topic: Topic::new(topic).ok()?, data: MessageData::new(data).ok()? })
-}
-
-fn publish_error(error: StoreError) -> SubmitError {
-    match error {
-        StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. } => SubmitError::Unknown,
-        StoreError::Full { .. } => SubmitError::Unavailable(Unready::StorageFull),
-        _ if tenure_database::is_overload(&error) => SubmitError::Unavailable(Unready::Overloaded),
-        StoreError::Unavailable(_) => SubmitError::Unavailable(Unready::StoreDown),
-        StoreError::Refused(why) => {
-            tracing::error!(event = "message_refused", why);
-            SubmitError::Unavailable(Unready::StoreRefused)
-        }
-    }
 }
 
 #[cfg(test)]

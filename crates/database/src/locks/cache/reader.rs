@@ -10,6 +10,7 @@ use tenure_runtime::Moment;
 use tenure_store::{Expected, Found, Revision, StoreError};
 
 use crate::context::unreadable_record;
+use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::{EntryState, LockEntry};
@@ -35,7 +36,7 @@ impl Locks {
         &self,
         flows: &Flows,
         name: &LockName,
-    ) -> Result<RecordSnapshot, StoreError> {
+    ) -> Result<RecordSnapshot, CallError> {
         let (mut pages, mut absent_before) = (self.known_pages(name), Vec::new());
         for _ in 0..READS_MAX {
             let read_at = self.context.now();
@@ -51,9 +52,9 @@ impl Locks {
             }
             absent_before = absent;
         }
-        Err(StoreError::Unavailable(format!(
+        Err(CallError::Store(StoreError::Unavailable(format!(
             "the queue of lock `{name}` changes faster than it can be read; try again"
-        )))
+        ))))
     }
 
     pub(crate) fn known_pages(&self, name: &LockName) -> Vec<Arc<TicketPage>> {
@@ -70,7 +71,7 @@ impl Locks {
         found: &Found,
         pages: &mut Vec<Arc<TicketPage>>,
         read_at: Moment,
-    ) -> Result<(RecordSnapshot, Vec<PageId>), StoreError> {
+    ) -> Result<(RecordSnapshot, Vec<PageId>), CallError> {
         let row = match found {
             Found::Row(row) => row,
             Found::Absent { floor } => {

@@ -11,6 +11,7 @@ use tenure_runtime::Moment;
 use tenure_store::{Change, Found, Page, Prefix, Revision, StoreError, Versioned, WatchError};
 
 use crate::context::REQUEST_TIMEOUT;
+use crate::error::CallError;
 use crate::locks::Locks;
 use crate::locks::cache::entry::LockEntry;
 use crate::locks::cache::snapshot::RecordSnapshot;
@@ -47,7 +48,7 @@ impl Locks {
                 Ok(snapshot) if !may_be_stale(&snapshot) => {
                     return drop(self.observe_foreign(name, snapshot));
                 }
-                Err(StoreError::Refused(_)) => return,
+                Err(CallError::Store(StoreError::Refused(_))) => return,
                 _ if self.context.health.is_stopping() => return,
                 _ => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
             }
@@ -59,7 +60,7 @@ impl Locks {
         &self,
         name: &LockName,
         found: &Found,
-    ) -> Result<RecordSnapshot, StoreError> {
+    ) -> Result<RecordSnapshot, CallError> {
         // All later changes wait for this.
         let flows = &Flow::CATCH_UP.into();
         // An event may have been delayed, so it does not count as a read.

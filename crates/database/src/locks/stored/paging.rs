@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use futures::future::{join_all, try_join_all};
 use tenure_core::{FormatVersion, LockName, long_timer};
-use tenure_store::{Expected, Found, Key, KeyWrite, StoreError, Written};
+use tenure_store::{Expected, Found, Key, KeyWrite, Written};
 
 use crate::conditional_write::ConditionalWrite;
 use crate::context::{Context, unreadable_record};
+use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::snapshot::RecordSnapshot;
@@ -25,7 +26,7 @@ impl Locks {
         flows: &Flows,
         mut ids: Vec<PageId>,
         known: &mut Vec<Arc<TicketPage>>,
-    ) -> Result<Vec<PageId>, StoreError> {
+    ) -> Result<Vec<PageId>, CallError> {
         ids.retain(|id| !has_page(known, *id));
         let keys = Vec::from_iter(ids.iter().map(|id| id.key()));
         let read = try_join_all(keys.iter().map(|key| self.context.read_page(flows, key))).await?;
@@ -88,7 +89,7 @@ impl Locks {
         name: &LockName,
         partial: RecordSnapshot,
         absent: &[PageId],
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), CallError> {
         for id in absent.iter().filter(|_| self.context.reads_may_be_stale) {
             if self.context.write_once(flows, &id.key(), None, Expected::Absent).await?
                 == Written::Conflict
@@ -113,7 +114,7 @@ impl Locks {
     }
 
     /// Deletes a page that a writer has left behind.
-    pub(crate) async fn check_page(self: &Arc<Self>, key: &Key) -> Result<(), StoreError> {
+    pub(crate) async fn check_page(self: &Arc<Self>, key: &Key) -> Result<(), CallError> {
         let flows = &Flow::MAINTENANCE.into();
         let Some(page) = self.context.read_page(flows, key).await? else {
             return Ok(());
@@ -137,7 +138,7 @@ impl Locks {
         &self,
         flows: &Flows,
         page: &PageRecord,
-    ) -> Result<Option<bool>, StoreError> {
+    ) -> Result<Option<bool>, CallError> {
         let Found::Row(row) = self.context.get(flows, &lock_key(&page.lock)).await? else {
             return Ok(None);
         };
@@ -160,7 +161,7 @@ impl Context {
         &self,
         flows: &Flows,
         key: &Key,
-    ) -> Result<Option<Arc<TicketPage>>, StoreError> {
+    ) -> Result<Option<Arc<TicketPage>>, CallError> {
         let Found::Row(row) = self.get(flows, key).await? else { return Ok(None) };
         let record =
             PageRecord::decode(&row.value).map_err(|error| unreadable_record(error.at(key)))?;
