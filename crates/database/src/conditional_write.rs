@@ -1,8 +1,18 @@
-//! A conditional write, repeated until its outcome is known.
+//! A conditional write (compare-and-swap), repeated until its outcome is known.
 //!
-//! A write without a response may still be executed later. Only repeating it with the same expected revision settles
-//! it: it succeeds, or it conflicts, and then the authors in the record tell whether the first attempt succeeded.
-//! A write that was only seen, and not acknowledged, counts after [`Context::confirm`].
+//! A write without a response may have been executed, or may still be on its way. It is *unsettled*, and must not be
+//! reported as failed. A read that shows the old revision settles nothing, because the write can arrive just after it.
+//! So the write is repeated unchanged. All attempts expect the same revision, so at most one of them can replace it.
+//!
+//! If a repetition conflicts, the winner was either another writer or our own earlier attempt. To tell which, each
+//! write stores its *author*, a unique ID like an idempotency key, and a lock's record keeps the latest one of each of
+//! its last 16 writers. For example, our write over revision 41 times out, its repetition conflicts, and a read finds
+//! revision 43. If that record lists our author, the first attempt was executed (`Overwritten`). If it would list our
+//! author but does not, another writer won (`Conflict`). If the author may have been dropped from the list, or the
+//! record was deleted, the outcome stays `Unknown`.
+//!
+//! A database can show a write that a failover may still lose. So a write that was only seen, and not acknowledged,
+//! counts after [`Context::confirm`].
 
 use std::time::Duration;
 
@@ -28,7 +38,7 @@ const SETTLE_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_add(Duration::from_s
 pub(crate) enum WriteOutcome {
     /// It was executed, and no other write followed.
     Written(Revision),
-    /// It was executed, and others followed: the record must be read again.
+    /// It was executed, but its revision is not known, and others may have followed: the record must be read again.
     Overwritten,
     /// It was not executed: the record has changed.
     Conflict,
@@ -43,7 +53,8 @@ pub(crate) struct ConditionalWrite<'a> {
     /// `None` deletes the record.
     pub(crate) value: Option<Bytes>,
     pub(crate) expected: Expected,
-    /// The revision that the numbers in the value are above, if it has such numbers.
+    /// The revision from which the tokens or row revisions in the value were derived, if it has any. The write
+    /// conflicts if a failover may have lost later revisions, because those numbers could then repeat.
     pub(crate) floor: Option<u64>,
 }
 
@@ -58,7 +69,8 @@ impl Context {
         authorship_of: impl Fn(&[u8]) -> Authorship,
         mut on_timeout: impl FnMut(SubmitError),
     ) -> WriteOutcome {
-        // Without a server nothing makes a test write, so each write is one.
+        // A server finds out by test writes when a full database has room again. A program without a server makes none,
+        // so it must try each write.
         if write.value.is_some() && self.scope == Scope::All && self.health.is_certainly_full() {
             return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StorageFull));
         }

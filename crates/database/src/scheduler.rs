@@ -1,5 +1,21 @@
-//! Decides which call of the database runs next. All calls of a coordinator pass through here, and no more run at once than the
-//! driver can serve, so that none waits in the driver, where all are equal.
+//! Decides which call of the database runs next.
+//!
+//! A driver runs only a limited number of calls at once, and treats all that wait alike. There, a renewal could wait
+//! behind a flood of acquires until its lock has expired. So calls wait here instead. Each needs a *slot*, and there
+//! are only as many slots as the driver serves calls. A fifth of them is reserved for essential work, such as renewals
+//! and releases.
+//!
+//! The order is hierarchical weighted round robin (`queue.rs`). Each call belongs to a *flow*, which is one activity of
+//! one API key, and each flow has one of four priorities. A priority takes a fixed number of turns, and then leaves one
+//! to those below it, so none starves. Within a priority, the flows take equal turns. For example, while one API key
+//! has 10,000 acquires waiting, renewals get seven of eight free slots, and an acquire of another API key waits for at
+//! most one of the 10,000 to start.
+//!
+//! One write of a lock can carry commands of several flows. It waits in all of them, and takes the first slot that it
+//! is offered. This is priority inheritance: a renewal that arrives behind an acquire of the same lock speeds up that
+//! acquire.
+//!
+//! A call fails without being sent if all its flows are full, or if it gets no slot within `WAIT_MAX`.
 
 mod batch_queue;
 mod batchable;
@@ -42,11 +58,13 @@ struct Call<'a> {
     flows: &'a Flows,
     order: CallOrder,
     deadline: Moment,
-    /// Of all calls, when this one arrived.
+    /// The scheduler's count of successful calls on arrival. If it is the same at the deadline, the database is
+    /// reported as down, and not as overloaded.
     successes: u64,
 }
 
-/// A call that waits in one flow, or runs. Dropping it ends either.
+/// A position in the queue of one flow, which becomes a slot when the call starts. Dropping it leaves the queue, or
+/// passes the slot on to the next call.
 struct CallSlot {
     scheduler: Arc<Scheduler>,
     flow: Flow,
@@ -63,7 +81,7 @@ impl Scheduler {
         Scheduler { runtime, reached, calls_max, queue, last_number: 0.into(), successes: 0.into() }
     }
 
-    /// Makes a call that is in no batch.
+    /// Waits for a slot, and runs the call in it. Reads and writes of single keys use a [`Batcher`] instead.
     pub(crate) async fn run<T>(
         self: &Arc<Self>,
         flows: &Flows,
@@ -92,7 +110,8 @@ impl Scheduler {
         Err(CallError::Overloaded)
     }
 
-    /// Waits in all flows, for the first slot. `None`: all are full.
+    /// Queues the call in each of its flows, also in those that are added meanwhile, and returns the first slot.
+    /// `None`: the queues of all these flows are full.
     async fn wait(self: &Arc<Self>, flows: &Flows, order: CallOrder) -> Option<CallSlot> {
         let (mut slots, mut starts, mut tried) = (Vec::new(), Vec::new(), 0);
         loop {
@@ -136,7 +155,7 @@ impl Drop for CallSlot {
     fn drop(&mut self) {
         let next = self.scheduler.queue.lock().end(&self.flow, self.order);
         if let Some(start) = next {
-            // If that caller is leaving, its own slot starts the next call.
+            // If the next call has just been cancelled, dropping its `CallSlot` passes the slot on again.
             let _ = start.send(());
         }
     }

@@ -1,4 +1,19 @@
-//! Sessions: one record each, with a keep-alive counter that only a live client raises.
+//! Sessions: one TTL for all locks of a client, so that one write renews them all.
+//!
+//! Any coordinator must be able to end the session of a dead client, but coordinators cannot compare their clocks. So a
+//! session's record has no deadline. It has the TTL and a heartbeat counter, which each keep-alive raises. A
+//! coordinator that has seen the same count for a whole TTL, by its own clock, marks the record as ended. That write
+//! and a keep-alive are both a compare-and-swap, so if they race, only one succeeds. An ended session stays ended, and
+//! its grants are removed from the records of their locks afterwards.
+//!
+//! A session never expires while its client may rely on it: the client's time counts from before the write of a
+//! keep-alive, and an observer's from after it. For example, with a TTL of 10 s, server 1 begins to write the count 8
+//! at second 0, and promises the session until second 10. Server 2 sees that count at second 2, and ends the session at
+//! second 12 at the earliest. Server 2 cannot know how old the count was, so it must write a keep-alive itself before
+//! it promises anything.
+//!
+//! A restarted server would count the whole TTL again. So servers sometimes store how long a session has been without a
+//! keep-alive. That is a *checkpoint*, and it leaves the counter unchanged.
 
 mod creation;
 mod end;
@@ -59,9 +74,9 @@ pub(crate) struct Sessions {
     pub(crate) live: Mutex<LiveSessions>,
     round: Mutex<Round>,
     round_filled: tokio::sync::Notify,
-    /// Only without a server; the oldest first.
+    /// The ended sessions in `entries`, the oldest first. Only a program without a server needs this to forget them.
     ended: Mutex<VecDeque<SessionId>>,
-    /// Each running sweep has a receiver.
+    /// Lets a caller wait for the tasks that delete old session records (`sweep.rs`). Each of them holds a receiver.
     sweeps: tokio::sync::watch::Sender<()>,
 }
 
@@ -170,13 +185,13 @@ impl Sessions {
                     .map_err(|e| read_error(unreadable_record(e)))?;
                 self.observe(id, row.revision, record);
             }
-            // It ended long ago.
+            // The record was deleted, so the session ended long ago. Clear the cache, and let `status` confirm that.
             Found::Absent { .. } => self.entry(id).state.lock().row = None,
         }
         self.status(flows, id).await
     }
 
-    /// The known record of a session. Read if there is none.
+    /// The cached record of a session, which is read first if it is not cached. `None`: the database has none.
     pub(super) async fn row(
         &self,
         flows: &Flows,
@@ -222,7 +237,8 @@ impl Sessions {
         }
     }
 
-    /// Where reads may be stale, a session counts as absent only after a record says that it has ended.
+    /// Creates the record of an ended session. Where reads may be stale, this proves that the session does not exist:
+    /// if it does, the write conflicts.
     async fn write_unknown(&self, flows: &Flows, id: SessionId) -> WriteOutcome {
         let AttachedSession { secret, key, ttl, .. } = unknown_session(id).session;
         let secret_sha256 = hash_of(&secret);
@@ -243,7 +259,7 @@ impl Sessions {
         let outcome = self.write_record(flows, id, &record, Expected::Absent).await;
         match outcome {
             WriteOutcome::Written(revision) => self.observe(id, revision, record),
-            // There is a record, and a later read finds it.
+            // A record probably exists. Give the stale replica time before the caller reads again.
             _ => self.context.sleep(self.context.jitter(Duration::from_millis(5))).await,
         }
         outcome
@@ -264,8 +280,8 @@ impl Sessions {
             .await
     }
 
-    /// Writes down how long a session has been without a keep-alive, unless another write comes first. The author stays:
-    /// it may still have to recognise its write.
+    /// Stores how long a session has been without a keep-alive, unless another write comes first. The record keeps its
+    /// `author`, by which the previous writer recognizes a write that got no response.
     pub(crate) async fn write_checkpoint(&self, id: SessionId) {
         let flows = &Flow::MAINTENANCE.into();
         let checkpoint = self.known(id).and_then(|entry| {
@@ -342,7 +358,7 @@ struct ForgetIfUnread<'a> {
 impl Drop for ForgetIfUnread<'_> {
     fn drop(&mut self) {
         let mut entries = self.sessions.entries.lock();
-        // Only the map and the reader have it.
+        // Two references are those of the map and of the failed reader, so no other task uses the entry.
         let is_unread = |entry: &Arc<SessionEntry>| {
             Arc::strong_count(entry) == 2 && entry.state.lock().row.is_none()
         };

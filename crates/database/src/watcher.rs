@@ -1,4 +1,20 @@
-//! Observes the changes that others write to the database.
+//! Keeps a server's memory up to date with what all coordinators write to the database.
+//!
+//! A server must notice that another one has granted a lock to its waiter, and must end grants whose server has
+//! crashed. It uses list-and-watch, like an informer of Kubernetes: it takes a *cursor* (a position in the database's
+//! changes), lists all records, and follows the changes after that cursor. Each record goes to the cache of locks,
+//! sessions or rows. Each change after the list also goes to the *feed*, which clients read.
+//!
+//! The cursor is taken before the list, so no write falls between the two, but one can arrive twice or out of order. If
+//! the watch reports revision 43 of a lock, and the list then returns 42, the cache keeps 43. The invariant is that all
+//! writes up to the cursor in `progress` have been observed. A caller that needs current data waits for that cursor to
+//! advance (`catch_up.rs`).
+//!
+//! A database keeps only its recent changes. If the watch has missed some, a *resync* follows: `progress` becomes
+//! `None`, all records are listed again, and the feed restarts, which tells its readers of the gap. A list shows no
+//! deletions, so known locks that it lacks are read again one by one.
+//!
+//! A program without a server (`Scope::Own`) does none of this. Each of its subscriptions has a watch of its own.
 
 mod catch_up;
 mod single_flight;
@@ -66,7 +82,8 @@ pub(crate) struct Watcher {
 #[derive(Clone)]
 struct Progress {
     cursor: Cursor,
-    /// Of the last write of the test record.
+    /// The highest observed revision of `TEST_RECORD`. A server that writes that record can tell by this when the watch
+    /// has reached its write.
     test_revision: Option<u64>,
 }
 
@@ -137,7 +154,7 @@ impl Watcher {
         self.read_records(Flow::SCAN, &prefix).await.map(drop).map_err(read_error)
     }
 
-    /// Returns the revision of the test record, if it is among them.
+    /// Lists the records with this prefix into the caches. Returns the revision of `TEST_RECORD`, if it is among them.
     async fn read_records(&self, flow: Flow, prefix: &Prefix) -> Result<Option<u64>, CallError> {
         let (flows, mut after, mut test_revision) = (&flow.into(), None, None);
         loop {
@@ -296,7 +313,8 @@ impl Watcher {
 
     fn observe_deleted_session(&self, id: SessionId) {
         self.sessions.observe_absent(id);
-        // A program with a wrong date can delete the record before all that ends with it is gone.
+        // A program without a server deletes old sessions by their date. If its clock is wrong, the session can still
+        // have locks or rows, which must be removed now.
         let has_locks = !self.locks.index.lock().locks_of_session(id).is_empty();
         if has_locks || self.rows.count_of(id) > 0 {
             self.sessions.check_later(&[id].into());
@@ -328,7 +346,7 @@ impl Watcher {
 
     /// The cursor after the latest change in the database.
     pub(crate) async fn current_cursor(&self) -> Result<Cursor, CallError> {
-        // Some drivers visit all keys of a prefix, however short the page is.
+        // Only the cursor is needed. Use a prefix without keys, because some drivers visit all keys despite the limit.
         let unused = Prefix::new("unused/").expect("a word is a prefix");
         let page = Page { after: None, limit: 1 };
         Ok(self.context.list(&Flow::SCAN.into(), &unused, page).await?.cursor)
@@ -349,7 +367,7 @@ impl Watcher {
         let flows = &Flow::HEALTH.into();
         loop {
             self.context.sleep(self.context.jitter(PING_INTERVAL)).await;
-            // The result is noted by `get`.
+            // `get` updates the health status, so its result is not needed here.
             let key = meta_key();
             let mut response = std::pin::pin!(self.context.get(flows, &key));
             let timed_out = tokio::select! {

@@ -1,4 +1,19 @@
-//! The difference between the copy and what was read, as commands of the service.
+//! Turns the effect of Redis commands into operations on locks.
+//!
+//! Redis clients set and delete keys, but Tenure can only acquire, renew, change and release grants. So a command,
+//! script or `EXEC` first runs on a private copy of its keys, the [`Transaction`]. This file compares the result with
+//! what was read, and makes one [`Change`] for each grant that differs. Only the net effect counts: a new key is an
+//! acquire, a deleted key a release, a new TTL a renewal or shortening, and a new value an amendment.
+//!
+//! No lock is reserved meanwhile. This is optimistic concurrency control: a change carries as its condition what the
+//! commands have relied on, and if that is no longer true, they run again. The usual condition is the grant's *lease*,
+//! which changes with the holder and with the value, but not with a renewal. So a new TTL also requires the old
+//! deadline (`if_expires_at`) if it shortens the grant, if the script has read the TTL, or if the key is under `WATCH`.
+//!
+//! For example, a key has 10 s left. A script that compares its value and sets the TTL to 30 s becomes `Renew`, which a
+//! concurrent renewal does not disturb. One that adds 20 s to the result of `PTTL` becomes `RenewIf`, because such a
+//! renewal would make its sum wrong. One that reads `PTTL` and deletes the key is rejected, because `Release` has no
+//! condition on the deadline.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,9 +28,9 @@ use crate::keys::{Grant, LatchId, NO_TTL, Value};
 /// One command of the service. It fails if its locks are not as they were read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
-    /// Only an earlier version makes a grant of several.
+    /// The locks of the grant. There are several only if an earlier version of Tenure has acquired them together.
     pub(crate) names: Vec<LockName>,
-    /// `None` for an acquire.
+    /// Identifies the grant that was read, which must still hold the locks. `None` for an acquire.
     pub(crate) lease: Option<[u8; 32]>,
     pub(crate) action: Action,
 }
@@ -26,10 +41,12 @@ pub(crate) enum Action {
         value: NamedValue,
         ttl: Duration,
     },
+    /// Replaces the value of a held key.
     Amend {
         value: NamedValue,
         ttl: NewTtl,
     },
+    /// Extends the grant, whatever its deadline is. It never shortens it.
     Renew {
         ttl: Duration,
     },
@@ -43,6 +60,7 @@ pub(crate) enum Action {
         if_expires_at: Time,
     },
     Release {
+        /// The hash of the key in which Redisson records this unlock, so that it can recognize a repetition.
         latch: Option<LatchId>,
     },
 }
@@ -52,7 +70,7 @@ impl Change {
         Change { names: vec![name], lease: Some(lease), action: Action::Release { latch: None } }
     }
 
-    /// Adds a further lock of the grant.
+    /// Adds another lock of the same grant. The grant has one value and one TTL, so the actions must agree.
     fn add(&mut self, name: LockName, action: Action) -> Result<(), Error> {
         if matches!(action, Action::Amend { .. }) || action.ttl() != self.action.ttl() {
             return Err(Error::unsupported(
@@ -61,7 +79,8 @@ impl Change {
             ));
         }
         if let Action::Renew { .. } = self.action {
-            // The service compares the deadline of the first name.
+            // `Renew` has no condition on the deadline, but `action` may have one, so it replaces `Renew`. Its lock
+            // goes first, because the service compares the deadline of the first name.
             self.names.insert(0, name);
             self.action = action;
         } else {
@@ -111,7 +130,7 @@ impl Action {
         matches!(self, Action::Renew { .. } | Action::RenewIf { .. })
     }
 
-    /// The deadline that it may replace with an earlier one.
+    /// If this action can shorten the grant: the deadline that it replaces.
     pub(crate) fn replaced_deadline(&self) -> Option<Time> {
         match *self {
             Action::Shorten { if_expires_at, .. }
@@ -124,7 +143,7 @@ impl Action {
 }
 
 impl Key {
-    /// For a key that is changed.
+    /// The action that gives this changed key its new state. `grant` is what held it when it was read.
     fn action(&self, grant: Option<Grant>, latch: Option<LatchId>) -> Result<Action, Error> {
         let Some(Write::Set { value, ttl }) = &self.write else {
             return match self.was_stored_ttl_read {

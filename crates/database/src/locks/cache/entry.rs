@@ -60,7 +60,7 @@ impl PendingCommand {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Disconnect {
     pub(crate) ticket: TicketId,
-    /// Which of the connections that have waited for the ticket.
+    /// The generation of the connection that has ended; see [`EntryState`].
     pub(crate) generation: u64,
     /// Whether the client may return.
     pub(crate) may_return: bool,
@@ -91,23 +91,43 @@ impl Waiter {
 pub(crate) struct LockEntry {
     pub(crate) name: LockName,
     pub(crate) state: Mutex<EntryState>,
-    /// The machine of the last decision, if the lock has many tickets. The next use loads only the differences.
+    /// The state machine of the last batch, kept if the lock has many tickets. The next batch then loads only the
+    /// tickets that have changed.
     pub(crate) machine: Mutex<Option<Box<Machine>>>,
 }
 
+/// All that this process knows of one lock: a cache of its record, the mailbox of its worker, and its connected
+/// waiters.
+///
+/// Concurrent writes of one record would only conflict with each other. So each lock is an *actor*: other tasks leave
+/// work here and call [`LockEntry::begin_work`], and one task, the worker, takes it in batches. `dirty` and
+/// `worker_running` change under the same mutex, so a lock has at most one worker, and that worker cannot end while new
+/// work goes unnoticed. If three acquires arrive during a write, they collect in `pending`, and share the next write.
+///
+/// Other processes write the record, too, so `snapshot` may be outdated. That is safe, because each write is a
+/// compare-and-swap on its revision. A snapshot is replaced only by a newer one, unless [`EntryState::invalidate`] has
+/// removed it first, as it does after a conflict.
+///
+/// The record stores each request as a *ticket*, but only `waiters` knows the client's connection. A client can
+/// reconnect and wait for the same ticket, so each connection gets a rising number, its *generation*. Suppose that
+/// connection 1 breaks, the client returns as connection 2 and gets the lock, and only then the end of connection 1 is
+/// noticed. `delivered` has generation 2, so that disconnect is ignored, and does not release the lock.
 #[derive(Debug, Default)]
 pub(crate) struct EntryState {
     pub(crate) snapshot: Option<RecordSnapshot>,
-    /// The snapshot before the record was invalidated, for readers.
+    /// The snapshot that `invalidate` has removed, for callers that accept an outdated state.
     previous: Option<RecordSnapshot>,
-    /// Where reads may be stale: what the last write of this coordinator replaced. A later read can make `snapshot` older.
+    /// Only for databases with stale reads: the state that our last successful write replaced, and so proved to be
+    /// current then. `snapshot` proves nothing, because it can come from a stale read.
     pub(crate) confirmed: Option<RecordSnapshot>,
     pub(crate) summary: RecordSummary,
     pub(crate) deadlines: ObservedDeadlines,
     pub(crate) pending: PendingQueue<PendingCommand>,
-    /// The flows for which the worker runs.
+    /// The scheduler's flows in which the calls of the running worker wait. A new command adds its own flow, so that an
+    /// urgent one speeds up the batch before it.
     flows: Option<Arc<Flows>>,
-    /// The number of the last resync in or after which the record was seen.
+    /// How many resyncs (lists of all records) had begun when the record was last seen. A lock that a resync has not
+    /// seen is read again.
     pub(crate) resync: u32,
     pub(crate) disconnects: Vec<Disconnect>,
     pub(crate) waiters: BTreeMap<TicketId, Waiter>,
@@ -124,9 +144,9 @@ pub(crate) struct EntryState {
     pub(crate) dirty: bool,
     /// When the queue positions of waiters must be extended.
     pub(crate) extend_grace_at: Option<Moment>,
-    /// When the record must be read again, whatever was observed.
+    /// When the record must be read again, even if the watch reports no change.
     pub(crate) reread_at: Option<Moment>,
-    /// Set after the database did not accept a write: nothing is tried before.
+    /// After a failed write: no timer wakes the worker before this time.
     pub(crate) retry_at: Option<Moment>,
     /// Whether a task watches this record alone, for the waiters of a program without a server.
     pub(crate) watched: bool,
@@ -164,7 +184,7 @@ impl LockEntry {
             (state.worker_running, state.flows) = (false, None);
             return None;
         }
-        // Read under the lock, so that a stop is not missed.
+        // `is_stopping` is read under the mutex. Otherwise a command could be deferred after the timers have stopped.
         let is_deferred = !context.health.is_stopping() && state.may_defer(now, context.scope);
         let flows = Arc::new(Flows::new(state.pending.flows()));
         // Without any other reason, the worker was woken by the end of a session.
@@ -297,7 +317,7 @@ impl EntryState {
         self.pending.push(flow, command)
     }
 
-    /// The flow of what the worker has to do besides commands.
+    /// The scheduler's flow for work that no command has asked for: serving waiters, expiry and disconnects.
     fn own_flow(&self, now: Moment) -> Option<Flow> {
         let Some(waiter) = self.waiters.values().next() else {
             let ends_something =
@@ -310,7 +330,8 @@ impl EntryState {
         Some(Flow { class, activity: Activity::Waiters, key })
     }
 
-    /// Others could be waiting for a request that has an earlier one of several locks.
+    /// Whether the pending commands may wait to share a later write; see [`Contention`]. A step of a request for
+    /// several locks may not, because it can hold other locks that clients wait for.
     fn may_defer(&self, now: Moment, scope: Scope) -> bool {
         let can_wait = |it: &PendingCommand| {
             it.step.is_none() && Contention::admits(&it.command, scope == Scope::All)
@@ -374,7 +395,8 @@ impl EntryState {
         Some(Countdown { since: snapshot.seen_at, remaining })
     }
 
-    /// When the worker has something to do next. `observes_all`: also the deadlines of others.
+    /// When the worker has something to do next. The deadlines in the record count only if a client waits here, or with
+    /// `observes_all`, which is for servers.
     pub(crate) fn next_wakeup(&self, observes_all: bool) -> Option<Moment> {
         let waits = self.waiters.values().map(|waiter| waiter.until).min();
         let observed = observes_all || !self.waiters.is_empty();

@@ -1,7 +1,19 @@
-//! Acquires several locks: one after the other in the order of their names. If one is refused, the others are
-//! released.
+//! Acquires several locks for one request, although a write covers only the record of one lock.
 //!
-//! The common order prevents two requests from waiting for each other's locks.
+//! This is a saga: the locks are acquired one after the other, and if one is refused, the earlier ones are released
+//! (*undone*). All requests use the order of the names (lock ordering), so two of them cannot wait for each other. The
+//! client is told of a grant only when all locks are held, but others can see a part of them held before.
+//!
+//! For example, a request for `b` and `a` gets `a`, and finds `b` held. The client is told that it is queued. A task
+//! waits for `b`, and keeps renewing `a` unless a session does that. If the wait times out, it releases `a`. If it gets
+//! `b`, it renews both once more. That proves that `a` was not lost meanwhile, and the shorter remaining time applies
+//! to both.
+//!
+//! A client that gets no response repeats its request, perhaps at another server, while the first *attempt* still runs.
+//! Both attempts find the same grants by the request ID, and the one that fails must not release what the other reports
+//! as granted. So each attempt has a random number, each lock's record stores the number of the latest attempt, and an
+//! undo releases only the locks that have its own number. The final renewal marks each lock as *delivered*, after which
+//! no other attempt can take it over or undo it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -31,7 +43,7 @@ struct MultiLockAcquire {
     request: Acquire,
     /// Whether the client chose the request id. Then it can repeat the request, also at another coordinator.
     is_named: bool,
-    /// The number of this attempt.
+    /// The random number that tells this attempt from others of the same request.
     attempt: u64,
     /// In the order in which they are acquired.
     names: Arc<[LockName]>,
@@ -149,13 +161,12 @@ impl Locks {
                 }
             }
         }
-        // Another attempt of the same request may be running at another coordinator. After this step none of them
-        // undoes anything.
+        // Mark the locks as delivered, so that no other attempt of this request can undo them.
         match self.renew_held(acquire, true).await {
             Ok(Ok(())) => match acquire.answer(self.context.now()) {
                 Some(answer) => Ok(Ok(answer)),
-                // The result comes too late. A client that chose the request id can still find the grant, if it is
-                // alive.
+                // The TTL has run out during the renewal. A client that chose the request id can still find the grant
+                // if it is alive, so it is not undone.
                 None if acquire.is_named => Err(SubmitError::Unknown),
                 None => self.undo(acquire).await.and(Err(SubmitError::Unknown)),
             },
@@ -312,7 +323,8 @@ impl Locks {
         result
     }
 
-    /// After a pause: whether the session may still hold what could not be released.
+    /// Waits for the retry interval. Returns false if the session has ended, which frees its locks, or this process
+    /// stops.
     async fn may_retry_undo(&self, handle: &SessionHandle) -> bool {
         self.context.sleep(UNDO_RETRY_INTERVAL).await;
         !self.context.health.is_stopping()
@@ -343,14 +355,14 @@ impl MultiLockAcquire {
         self.is_named || progress.may_return.load(Ordering::Relaxed)
     }
 
+    /// The request for the single lock at `index`, with the time that is left to wait.
     fn part(&self, index: usize, now: Moment) -> Acquire {
         let wants = self.request.wants.iter().filter(|want| want.name == self.names[index]);
         let wait = self.until.since(now);
-        // All locks get the same lease: that of the first attempt, if this one found a lock which that one had
-        // acquired.
+        // All locks share one lease. If an earlier attempt has acquired the first lock, it is that attempt's lease.
         let known = self.granted.as_ref().and_then(|granted| granted.lease);
         let lease = known.map_or(self.request.lease, tenure_core::LeaseRecord::Plain);
-        // An owner that already holds one of the locks is refused, as on a node that has all locks in one place.
+        // An owner that already holds one of the locks is refused, as it is by the built-in storage.
         let reentrant = false;
         Acquire { wants: wants.cloned().collect(), wait, lease, reentrant, ..self.request.clone() }
     }
@@ -367,7 +379,7 @@ impl MultiLockAcquire {
         self.granted.as_ref().map_or(limits::TTL_MAX, |granted| granted.ttl)
     }
 
-    /// The lease of the first attempt, if this one found what that one had acquired.
+    /// The hash of the lease that all locks share; see [`Self::part`].
     fn lease(&self) -> [u8; 32] {
         let known = self.granted.as_ref().and_then(|granted| granted.lease);
         known.map_or_else(|| self.request.lease.hash(), |lease| lease.hash())

@@ -1,4 +1,22 @@
 //! Reads, writes and deletes the pages of locks.
+//!
+//! Each write replaces a lock's whole record, so a long queue would make every write large. Most *tickets* (waiters and
+//! shared holders) of such a lock are therefore stored in separate records, its *pages*. But a write is atomic for only
+//! one key. The solution is shadow paging (copy-on-write): a page is written first, never changes, and counts only
+//! while the record refers to it. So the conditional write of the record still decides everything. When a ticket in a
+//! page ends or changes, the record marks it as removed in its reference. A changed ticket moves back into the record.
+//!
+//! ```text
+//! locks/deploy   holder 7; waiters 162 to 165
+//!                ├─ pages/9f…-17   tickets 6 to 109, without 6 and 7
+//!                └─ pages/9f…-40   tickets 110 to 161, without 140
+//! ```
+//!
+//! A page may be deleted only if the record does not refer to it, and no write that is under way can add a reference.
+//! Writers delete the pages that they no longer need, and servers look for those that a crashed writer has left. Each
+//! page names its `base`, the revision of the record that its writer wanted to replace. If the record still has that
+//! revision, the writer may only be slow. The server then rewrites the record first, so that the delayed write
+//! conflicts.
 
 use std::sync::Arc;
 
@@ -35,8 +53,9 @@ impl Locks {
         Ok(ids)
     }
 
-    /// Moves tickets to new pages if the record after `before` would have too many. If a page cannot be written, its tickets
-    /// stay where they are, so a database that accepts no new keys still accepts a release.
+    /// Moves tickets of `content`, which will replace `before`, to new pages if the record would have too many. If a
+    /// page cannot be written, its tickets stay where they are, so a database that accepts no new keys still accepts a
+    /// release.
     pub(crate) async fn write_pages(
         &self,
         flows: &Flows,
@@ -45,7 +64,8 @@ impl Locks {
         content: &mut RecordContent,
     ) -> TicketLayout {
         let layout = content.layout();
-        // Absence can return, so it would not show when a page has become useless.
+        // The write that creates a record gets no pages. Its condition "absent" becomes true again after a deletion, so
+        // `check_page` could never rule out that it still succeeds.
         if before.format < FormatVersion::PAGES || before.expected == Expected::Absent {
             return layout;
         }
@@ -82,7 +102,8 @@ impl Locks {
         }
     }
 
-    /// Writes a state that lacks the tickets of absent pages. The write succeeds only if the database has really lost them.
+    /// Repairs a record whose pages the database has lost, by writing it without their tickets. If a writer has deleted
+    /// the pages on purpose, the record has changed, and this write conflicts.
     pub(crate) async fn drop_lost_pages(
         &self,
         flows: &Flows,
@@ -103,7 +124,7 @@ impl Locks {
             return Ok(());
         };
         let (metadata, body) = content.encode(record.format, content.layout());
-        // The authors stay: they may still have to recognise their writes.
+        // Keep the list of recent writers: one whose write got no response looks for itself there.
         let record = LockRecord { changes: Vec::new(), metadata, body, ..(*record).clone() };
         let (key, value) = (&lock_key(name), Some(record.encode()));
         let write = ConditionalWrite { key, value, expected, floor: Some(floor) };
@@ -113,7 +134,7 @@ impl Locks {
         Ok(())
     }
 
-    /// Deletes a page that a writer has left behind.
+    /// Deletes a page if it is unused, as after the crash of its writer. Otherwise it is checked again later.
     pub(crate) async fn check_page(self: &Arc<Self>, key: &Key) -> Result<(), CallError> {
         let flows = &Flow::MAINTENANCE.into();
         let Some(page) = self.context.read_page(flows, key).await? else {
@@ -122,7 +143,7 @@ impl Locks {
         self.context.schedule_page_check(key);
         let mut is_used = self.is_page_used(flows, &page.record).await?;
         if is_used.is_none() {
-            // After this write, a delayed one conflicts.
+            // Raise the record's revision, so that a delayed write which refers to the page conflicts.
             self.write_checkpoint(&page.record.lock).await;
             is_used = self.is_page_used(flows, &page.record).await?;
         }
@@ -132,8 +153,8 @@ impl Locks {
         Ok(())
     }
 
-    /// `None`: the write that refers to the page may still arrive. Reads the record, because a failover may have replaced the
-    /// known one.
+    /// Whether the lock's record refers to the page. `None`: a write that adds the reference may still arrive. The
+    /// cache is not used, because a failover of the database may have brought back an older record.
     async fn is_page_used(
         &self,
         flows: &Flows,
@@ -169,7 +190,8 @@ impl Context {
     }
 
     async fn write_page(&self, flows: &Flows, record: PageRecord) -> Option<Arc<TicketPage>> {
-        // Does not count for health: clients are served if the record can be written.
+        // Not by `send`, where a failure counts against readiness: clients are served as long as the record can be
+        // written.
         let (key, value) = (record.id.key(), Some(record.encode()));
         let written = self
             .write_in_batch(flows, KeyWrite { key, value, expected: Expected::Absent, floor: None })
