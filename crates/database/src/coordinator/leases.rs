@@ -260,8 +260,7 @@ impl Coordinator {
 
     pub(crate) async fn cancel(self: &Arc<Self>, cancel: Cancel) -> Result<Answer, SubmitError> {
         if cancel.names.is_empty() {
-            let why = "must be given to cancel a request by its ID, because the locks are kept in \
-                a database";
+            let why = "must be given to cancel a request by its ID";
             return Ok(refused(Refusal::Invalid { field: "name", why }));
         }
         let part = |name, _: &Visit| {
