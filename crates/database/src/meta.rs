@@ -62,7 +62,11 @@ impl Context {
                 if setting.is_some_and(|asked| asked >= FormatVersion::PAGES)
                     && let Err(error) = self.store.upgrade_layout().await
                 {
-                    tracing::warn!(event = "tables_not_upgraded", why = %error);
+                    tracing::warn!(
+                        event = "tables_not_upgraded",
+                        why = %error,
+                        "Tenure's tables keep their earlier layout, which still works"
+                    );
                 }
                 return Ok(());
             }
@@ -91,7 +95,11 @@ fn log_start(stored: Option<Meta>, meta: Meta, setting: Option<FormatVersion>) {
     if stored.is_some_and(|stored| stored.format < meta.format) {
         log_raise(meta.format);
     } else if setting.is_some_and(|setting| setting < meta.format) {
-        tracing::warn!(event = "format_version_ignored", version = meta.format.get());
+        tracing::warn!(
+            event = "format_version_ignored",
+            version = meta.format.get(),
+            "the setting format_version cannot lower the version of the database: remove it"
+        );
     }
 }
 

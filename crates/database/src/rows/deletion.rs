@@ -76,7 +76,12 @@ impl Rows {
                 Ok(true) => ended += 1,
                 Ok(false) => {}
                 Err(error) => {
-                    tracing::warn!(event = "row_not_ended", session = %id, %error);
+                    tracing::warn!(
+                        event = "row_not_ended",
+                        session = %id,
+                        %error,
+                        "cannot delete a row of an ended session; retrying later"
+                    );
                     self.index.bind(key, id);
                     if self.context.scope == Scope::All {
                         self.timers.set_session(

@@ -129,7 +129,13 @@ impl Locks {
         let (key, value) = (&lock_key(name), Some(record.encode()));
         let write = ConditionalWrite { key, value, expected, floor: Some(floor) };
         if let Written::At(_) = self.context.send(flows, &write).await? {
-            tracing::error!(event = "pages_lost", lock = %name, pages = absent.len());
+            tracing::error!(
+                event = "pages_lost",
+                lock = %name,
+                pages = absent.len(),
+                "the database has lost waiters or shared holders of this lock, as after a \
+                 failover or restore; the lock continues without them"
+            );
         }
         Ok(())
     }

@@ -30,7 +30,11 @@ pub(super) async fn run(client: Weak<Client>) {
         };
         match round.await {
             Ok(found) => tombstones = found,
-            Err(error) => tracing::warn!(event = "tombstones_not_removed", why = %error),
+            Err(error) => tracing::warn!(
+                event = "tombstones_not_removed",
+                why = %error,
+                "cannot clean up deleted keys; retrying later"
+            ),
         }
     }
 }
