@@ -135,7 +135,7 @@ impl BeginRequest {
         request: Option<RequestKey>,
         since: WallTime,
     ) -> Result<resource::Begin, Refusal> {
-        let why = "is `create`, `update` or `delete`";
+        let why = "must be `create`, `update` or `delete`";
         Ok(resource::Begin {
             operation: self.op.operation().ok_or(Refusal::Invalid { field: "op", why })?,
             session,

@@ -18,11 +18,12 @@ pub struct Seconds(pub Duration);
 pub enum NotSeconds {
     /// It is not a number with a unit.
     #[error(
-        "a duration is a number of seconds or numbers with w, d, h, m, s or ms in this order, like 30, 0.5, 500ms, 1h30m"
+        "a duration must be a number of seconds, or numbers with the units w, d, h, m, s or ms in this order, like \
+         30, 0.5, 500ms, 1h30m"
     )]
     Syntax,
     /// It is too long to be counted.
-    #[error("the duration is too long to be counted")]
+    #[error("the duration is too long: use a shorter one")]
     TooLong,
 }
 
@@ -172,7 +173,7 @@ impl Visitor<'_> for SecondsVisitor {
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Seconds, E> {
         text.parse().map_err(|why| match why {
             NotSeconds::Syntax => E::invalid_value(Unexpected::Str(text), &EXPECTED),
-            NotSeconds::TooLong => E::invalid_length(text.len(), &"a duration that can be counted"),
+            NotSeconds::TooLong => E::invalid_length(text.len(), &"a shorter duration"),
         })
     }
 }

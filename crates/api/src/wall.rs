@@ -19,7 +19,7 @@ pub struct Timestamp(pub WallTime);
 
 /// The text is not a date and time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a time looks like 2026-12-26T03:12:00Z or 2026-12-26T04:12:00+01:00")]
+#[error("a time must look like 2026-12-26T03:12:00Z or 2026-12-26T04:12:00+01:00")]
 pub struct NotTimestamp;
 
 impl FromStr for Timestamp {

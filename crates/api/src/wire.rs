@@ -41,7 +41,8 @@ fn bad_text(text: &str, why: BadText) -> Bad {
         }
         BadText::Forbidden(code) => Bad::Form {
             found: format!("the character U+{code:04X}"),
-            rule: "text without control characters, bidirectional overrides and noncharacters; of a table: letters, digits, `.`, `_`, `-`",
+            rule: "text without control characters, bidirectional overrides and noncharacters (in a table name, only \
+                letters, digits, `.`, `_` and `-`)",
         },
     }
 }
@@ -81,7 +82,7 @@ impl WireText for SessionHandle {
     fn read(text: &str) -> Result<Self, Bad> {
         let bad = |_| Bad::Form {
             found: "another text".into(),
-            rule: "a session's handle, `s-….secret`",
+            rule: "a session ID with its secret, `s-….secret`",
         };
         text.parse().map_err(bad)
     }
@@ -93,7 +94,7 @@ impl WireText for SessionHandle {
 
 impl WireText for SessionId {
     fn read(text: &str) -> Result<Self, Bad> {
-        let bad = |_| Bad::Form { found: "another text".into(), rule: "a session's id, `s-…`" };
+        let bad = |_| Bad::Form { found: "another text".into(), rule: "a session ID, `s-…`" };
         text.parse().map_err(bad)
     }
 
@@ -108,7 +109,7 @@ impl<T: WireText> Visitor<'_> for TextVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a text")
+        f.write_str("a string")
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<T, E> {
@@ -163,7 +164,7 @@ pub(crate) mod text_option {
         type Value = Option<T>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a text or null")
+            f.write_str("a string or null")
         }
 
         fn visit_none<E: Error>(self) -> Result<Self::Value, E> {
@@ -212,7 +213,7 @@ pub(crate) mod text_list {
         type Value = Vec<T>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-            f.write_str("a list of texts")
+            f.write_str("a list of strings")
         }
 
         fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<T>, A::Error> {

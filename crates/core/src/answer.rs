@@ -425,7 +425,9 @@ pub enum Refusal {
         token: Token,
     },
     /// The busy lock has another kind or number of permits.
-    #[error("the busy lock has another kind or number of permits")]
+    #[error(
+        "the lock is in use with another kind or number of permits: all clients must use the same, until the lock is free"
+    )]
     CapacityMismatch {
         /// The lock.
         name: LockName,
@@ -443,19 +445,21 @@ pub enum Refusal {
         force: Option<OperatorAction>,
     },
     /// The request id was used for a different request.
-    #[error("this request id was used for another request")]
+    #[error("this request id was used for another request: use a new id for each request")]
     RequestIdReused,
     /// A newer connection sent the same request and gets the result.
-    #[error("a newer request with this id gets the answer")]
+    #[error(
+        "the request was sent again with the same id, and only the newer one gets the response"
+    )]
     Superseded,
     /// The client does not hold the grant any more.
-    #[error("the grant is lost")]
+    #[error("the grant is lost: stop the work that needs the lock, or acquire it again")]
     Lost(Lost),
     /// The grant has another deadline than the command expects.
-    #[error("the grant has another deadline")]
+    #[error("the lock's expiry has changed since it was read: try again")]
     DeadlineChanged,
     /// A lock is not as a transaction expects it.
-    #[error("a lock has changed")]
+    #[error("a lock has changed since it was read: try again")]
     LockChanged,
     /// The session has ended.
     #[error("the session has ended")]
@@ -484,13 +488,15 @@ pub enum Refusal {
     /// Something that the command would end is outside the operator's prefixes. An operator with prefixes gets
     /// the same answer for a session that does not exist, so that the answer does not reveal which sessions
     /// exist.
-    #[error("some of its locks are outside the operator's prefixes")]
+    #[error(
+        "this would also release locks outside the prefixes of the API key: use a key that covers them all"
+    )]
     OutOfScope,
     /// A limit is reached.
     #[error("the limit {} of {} is reached", .0.limit, .0.max)]
     Limit(DeniedBy),
     /// The request names a lock twice.
-    #[error("`{0}` is named twice")]
+    #[error("`{0}` is named twice: name each lock only once")]
     DuplicateName(LockName),
     /// A field has an invalid value. Servers check most fields before.
     #[error("{field}: {why}")]

@@ -133,7 +133,7 @@ impl fmt::Debug for Lease {
 
 /// The text is not a lease: 32 letters and digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a lease has 32 letters and digits")]
+#[error("a lease must have 32 letters and digits")]
 pub struct NotALease;
 
 /// What is stored of a lease.
@@ -221,7 +221,7 @@ impl fmt::Display for SessionId {
 
 /// The text is not a session id or session handle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a session is `s-…`, its handle `s-….secret`")]
+#[error("a session ID must look like `s-…`, or with its secret like `s-….secret`")]
 pub struct NotASession;
 
 impl FromStr for SessionId {

@@ -56,5 +56,5 @@ impl fmt::Display for Unready {
 /// This waiter gets no result: a newer connection sent the same request and gets it, or the result came too
 /// late for this connection or is unknown. A retry of the request returns the result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a newer request with this id gets the answer")]
+#[error("the request was sent again with the same id, and only the newer one gets the response")]
 pub struct Superseded;

@@ -107,7 +107,7 @@ pub enum RestoreError {
     },
     /// The requested epoch is not higher than that of the backup.
     #[error(
-        "the backup has epoch {of}: the new epoch must be higher, and at most {}",
+        "the backup has epoch {of}: --epoch must be higher than that and than every epoch used since, and at most {}",
         limits::EPOCH_MAX
     )]
     Epoch {
@@ -161,7 +161,7 @@ fn state_in(file: &Path, bytes: &[u8]) -> Result<Machine, RestoreError> {
 /// New nodes can have founded a cluster among themselves, so the state decides whether a node is empty, and not its log.
 fn state_of_node(dir: &Path) -> Result<Machine, RestoreError> {
     if !has_log(dir) {
-        let why = "it is a directory without a log".into();
+        let why = "it is a directory without Tenure's data".into();
         return Err(RestoreError::NoBackup { file: dir.into(), why });
     }
     let machine = read_state(dir)?;

@@ -9,7 +9,7 @@ use tenure_core::{BadSnapshot, FormatVersion};
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
     /// Another process uses the directory: exit status 66.
-    #[error("another process uses {}", dir.display())]
+    #[error("another process uses {}: stop it, or connect to it if it is a server", dir.display())]
     InUse {
         /// The directory.
         dir: PathBuf,
@@ -25,7 +25,7 @@ pub enum OpenError {
         why: String,
     },
     /// A file was not written by this log: exit status 65.
-    #[error("{} does not belong to this log: {why}", file.display())]
+    #[error("{} does not belong in this data directory: {why}", file.display())]
     Foreign {
         /// The file.
         file: PathBuf,

@@ -247,7 +247,7 @@ impl Log {
             match &self.node.cluster {
                 Some(cluster) => cluster.change(change).await,
                 None => Err(ChangeError::Refused(
-                    "this is a single node: it was not started with `peers`".to_owned(),
+                    "this is a single node: to form a cluster, restart it with --peers".to_owned(),
                 )),
             }
         })

@@ -68,7 +68,12 @@ impl Monitor {
         self.metrics.failed(operation);
         let before = self.update(|stall| stall.failed = true);
         if !before.failed {
-            tracing::error!(event = "log_write_failed", ?operation, %error, "trying again");
+            tracing::error!(
+                event = "log_write_failed",
+                ?operation,
+                %error,
+                "cannot write to the data directory, trying again: check the disk and its free space"
+            );
         }
         if full {
             self.health.change(|flags| flags.full = true);
@@ -119,7 +124,11 @@ impl Monitor {
         }
         let before = self.update(|stall| stall.late = late);
         if late && !before.late {
-            tracing::error!(event = "log_stalled", after = ?STALL_MAX);
+            tracing::error!(
+                event = "log_stalled",
+                after = ?STALL_MAX,
+                "the disk does not respond, and requests fail until it does"
+            );
         }
         if self.stalled.load(Ordering::Relaxed) {
             self.queue.fail_pending(self.reason());

@@ -251,8 +251,10 @@ fn on_disk(
     let identity_file = identity_file(&*disk, &dir, node.unwrap_or(FIRST_NODE))?;
     let identity = identity_file.identity();
     if node.is_some_and(|node| node != identity.node) {
-        let why =
-            format!("it has the data of node {}: this node needs another directory", identity.node);
+        let why = format!(
+            "it has the data of node {}: check --node-id and --data, because each node needs its own directory",
+            identity.node
+        );
         return Err(OpenError::Cluster { dir, why });
     }
     let monitor = monitor(Durability::Disk, identity.node);
@@ -289,7 +291,11 @@ fn on_disk(
 
 fn remove_damaged(disk: &dyn Disk, dir: &Path, snapshots: &[OpenError]) -> Result<(), OpenError> {
     for damaged in snapshots {
-        tracing::warn!(event = "snapshot_damaged", %damaged, "the log still has its entries");
+        tracing::warn!(
+            event = "snapshot_damaged",
+            %damaged,
+            "a corrupt snapshot is removed, and no data is lost: check the disk"
+        );
         if let OpenError::Damaged { file, .. } = damaged {
             snapshot::remove(disk, file).map_err(|error| OpenError::Io {
                 what: "remove a snapshot in",
@@ -317,7 +323,7 @@ fn identity_file(disk: &dyn Disk, dir: &Path, node: u64) -> Result<IdentityFile,
             || snapshot::snapshot_index(name).is_some()
     };
     if files.iter().any(|(name, _)| is_log_file(name)) {
-        let why = "it is missing, and there is a log".into();
+        let why = "it is missing, although the directory has other data files".into();
         return Err(OpenError::Damaged { file, offset: 0, why });
     }
     let identity = Identity { log: random(), node };
@@ -350,7 +356,11 @@ async fn run_single_node(
 
 async fn close(raft: &Raft) {
     if let Err(error) = raft.shutdown().await {
-        tracing::error!(event = "log_not_closed", %error);
+        tracing::error!(
+            event = "log_not_closed",
+            %error,
+            "the storage did not stop cleanly: check the disk"
+        );
     }
 }
 
@@ -417,7 +427,8 @@ async fn initialize_single_node(
         return Ok(());
     }
     let why = format!(
-        "it has the data of node {node} in a cluster of {}, and cannot be used by a single node",
+        "it has the data of node {node} in a cluster of {}, and cannot be used by a single node: start it with \
+         --node-id and --peers, or convert it with `tenure cluster restore`",
         members.nodes().count()
     );
     Err(OpenError::Cluster { dir: dir.into(), why })

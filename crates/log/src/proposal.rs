@@ -39,7 +39,7 @@ impl Proposal {
 
     /// Decodes a batch. An error describes what is invalid.
     pub(crate) fn decode(body: &[u8]) -> Result<Self, String> {
-        let wrong = |error| format!("not a batch of this version: {error}");
+        let wrong = |error| format!("this version of Tenure cannot decode the commands: {error}");
         let (batch, rest) = postcard::take_from_bytes(body).map_err(wrong)?;
         if !rest.is_empty() {
             return Err(format!("there are {} extra bytes after a batch", rest.len()));
@@ -66,7 +66,7 @@ pub(crate) fn for_format(commands: Vec<Command>, format: FormatVersion) -> Vec<C
 /// The timestamp of an encoded batch.
 pub(crate) fn stamp(body: &[u8]) -> Result<Time, String> {
     let (now, _) = postcard::take_from_bytes::<Time>(body)
-        .map_err(|error| format!("not a batch of this version: {error}"))?;
+        .map_err(|error| format!("this version of Tenure cannot decode the commands: {error}"))?;
     Ok(now)
 }
 

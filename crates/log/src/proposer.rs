@@ -91,7 +91,8 @@ impl Proposer {
             tracing::error!(
                 event = "log_ended",
                 error,
-                "unexpectedly: this node does not serve clients any more"
+                "the storage has stopped unexpectedly, and this node does not serve clients any more: check the \
+                 disk, and restart the server"
             );
         }
         self.monitor.health.change(|flags| flags.stalled = true);

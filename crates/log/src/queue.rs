@@ -176,7 +176,11 @@ impl CommandQueue {
         }
         if let Err((limit, max)) = inner.backlog.push(Submission::One(command, None)) {
             self.reached_limits.count(limit, max);
-            tracing::warn!(event = "command_dropped", max, "too many commands without a caller");
+            tracing::warn!(
+                event = "command_dropped",
+                max,
+                "too many clients disconnected at once: some stay in their queues until their wait or session ends"
+            );
             return;
         }
         drop(inner);

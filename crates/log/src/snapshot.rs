@@ -111,7 +111,10 @@ pub(crate) fn find(disk: &dyn Disk, dir: &Path, log: u64) -> Result<FoundSnapsho
                 return Ok(found);
             }
             Ok(_) => {
-                return Err(OpenError::Foreign { file, why: "it belongs to another log".into() });
+                return Err(OpenError::Foreign {
+                    file,
+                    why: "it comes from another data directory".into(),
+                });
             }
             Err(Unreadable::Foreign(why)) => return Err(OpenError::Foreign { file, why }),
             Err(Unreadable::Damaged(why)) => {

@@ -72,7 +72,7 @@ pub(crate) fn check_no_gap(
         return Err(found.damaged.drain(..).next().unwrap_or_else(|| OpenError::Damaged {
             file: dir.join(snapshot::snapshot_name(purged.map_or(0, |id| id.index))),
             offset: 0,
-            why: "it is missing, and the log does not reach back that far".into(),
+            why: "it is missing, and the log files are too recent to rebuild it".into(),
         }));
     }
     // An entry is synced before it is applied, and applied before it is in a snapshot, corrupt or not. Only a snapshot
@@ -84,7 +84,9 @@ pub(crate) fn check_no_gap(
         && found.reached != received
     {
         let file = dir.join(snapshot::snapshot_name(reached));
-        let why = "the log ends before the last entry in it".into();
+        let why =
+            "this snapshot is newer than the log files, so some of them are missing or outdated"
+                .into();
         return Err(OpenError::Damaged { file, offset: 0, why });
     }
     Ok(())

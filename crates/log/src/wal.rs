@@ -48,7 +48,7 @@ const SEGMENT_WAIT: Duration = Duration::from_millis(100);
 
 /// The node stopped before a write succeeded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the log stopped before its disk took a write")]
+#[error("the storage was stopped before a write reached the disk")]
 pub(crate) struct Stopped;
 
 impl From<Stopped> for io::Error {
@@ -181,7 +181,11 @@ impl Wal {
     /// log, which may have to free a full disk: those programs then fail at the entries, with a less clear error.
     pub(crate) fn require_format(&mut self, format: FormatVersion) {
         if let Err(error) = self.identity_file.require_format(&*self.disk, format) {
-            tracing::warn!(event = "format_version_not_marked", %error);
+            tracing::warn!(
+                event = "format_version_not_marked",
+                %error,
+                "cannot record the format version in the data directory: check the disk"
+            );
         }
     }
 

@@ -115,9 +115,16 @@ impl Enrollments {
         change(&mut state, self.runtime.now());
         if *self.number.borrow() != state.enrollment {
             if !state.is_leaving {
-                let reason =
-                    if state.is_ready { "another node has removed it" } else { "it is not ready" };
-                tracing::info!(event = "redis_term_ended", reason);
+                let reason = if state.is_ready {
+                    "another node found this one unresponsive"
+                } else {
+                    "this node is not ready"
+                };
+                tracing::info!(
+                    event = "redis_term_ended",
+                    reason,
+                    "the Redis port closes its connections, and clients must reconnect"
+                );
             }
             self.number.send_replace(state.enrollment);
         }

@@ -52,7 +52,7 @@ impl<'a> NodeSession<'a> {
         };
         match self.backend.submit(Command::OpenSession(Box::new(open))).await?.answer {
             Answer::Opened(opened) => Ok(*self.handle.insert(opened.session)),
-            other => Err(format!("no session was opened: {other:?}").into()),
+            other => Err(format!("cannot open the session of the Redis port: {other:?}").into()),
         }
     }
 
@@ -112,7 +112,10 @@ impl<'a> RosterRow<'a> {
             {
                 Ok(Err(Some(revision)))
             }
-            _ => Err(format!("the roster was not written: {answer:?}").into()),
+            _ => Err(format!(
+                "cannot write the list of the nodes that serve the Redis port: {answer:?}"
+            )
+            .into()),
         }
     }
 }

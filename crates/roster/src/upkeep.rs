@@ -100,7 +100,11 @@ impl Enrollments {
         let was_failing = std::mem::replace(is_failing, result.is_err());
         if let Err(error) = &result {
             if !was_failing {
-                tracing::warn!(event = "redis_term_unconfirmed", %error);
+                tracing::warn!(
+                    event = "redis_term_unconfirmed",
+                    %error,
+                    "the Redis port cannot use the storage, trying again: see `tenure health`"
+                );
             }
             self.runtime.sleep(RETRY_DELAY).await;
         }

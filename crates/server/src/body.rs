@@ -45,9 +45,11 @@ pub(crate) async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -
     let format = format(headers)?;
     let bytes = collect(headers, body).await?;
     match format {
-        BodyFormat::Json if bytes.is_empty() => {
-            Err(Error::field(BODY, BadReason::Missing, "JSON is announced, but the body is empty"))
-        }
+        BodyFormat::Json if bytes.is_empty() => Err(Error::field(
+            BODY,
+            BadReason::Missing,
+            "the body is empty, but its Content-Type is JSON: send a JSON object",
+        )),
         BodyFormat::Json => json(&bytes),
         BodyFormat::Form => form(&bytes),
         BodyFormat::Unknown if bytes.is_empty() => json(b"{}"),
@@ -59,7 +61,7 @@ pub(crate) async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -
 pub(crate) async fn value(headers: &HeaderMap, body: Body) -> Result<RowValue, Error> {
     let text = any_json(headers, body).await?;
     RowValue::new(text).map_err(|why| match why {
-        BadText::TooDeep { .. } => Error::field(BODY, BadReason::Range, format!("it {why}")),
+        BadText::TooDeep { .. } => Error::field(BODY, BadReason::Range, format!("the value {why}")),
         _ => error::body_too_large(limits::VALUE_BYTES_MAX),
     })
 }
@@ -173,7 +175,11 @@ async fn frames(mut body: Body) -> Result<Bytes, Error> {
 pub(crate) fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
     // Derived deserializers would also accept a list of values in the order of the fields.
     if bytes.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[') {
-        return Err(Error::field(BODY, BadReason::Type, "the body is a list, not an object"));
+        return Err(Error::field(
+            BODY,
+            BadReason::Type,
+            "the body must be a JSON object, not a list",
+        ));
     }
     let mut bytes = Cow::Borrowed(bytes);
     let mut left = QUOTED_NUMBERS_MAX;

@@ -7,7 +7,10 @@ pub(crate) use tenure_service::Error;
 
 /// The route has other methods.
 pub(crate) fn method_not_allowed(allow: &str) -> Error {
-    Error::with_detail(Code::MethodNotAllowed, format!("this route has {allow}"))
+    Error::with_detail(
+        Code::MethodNotAllowed,
+        format!("this route does not accept this method: use {allow}"),
+    )
 }
 
 /// The body is neither JSON nor a form.
@@ -18,24 +21,33 @@ pub(crate) fn unsupported_media_type() -> Error {
 
 /// The body must be JSON, because it is a value.
 pub(crate) fn not_json() -> Error {
-    let detail = "a value is JSON: send `Content-Type: application/json`";
+    let detail = "the value must be JSON: send `Content-Type: application/json`";
     Error::with_detail(Code::UnsupportedMediaType, detail)
 }
 
 /// The body has more than `max` bytes.
 pub(crate) fn body_too_large(max: usize) -> Error {
-    too_large(StatusCode::PAYLOAD_TOO_LARGE, max, format!("the body has more than {max} bytes"))
+    too_large(
+        StatusCode::PAYLOAD_TOO_LARGE,
+        max,
+        format!("the body is too large: it must have at most {max} bytes"),
+    )
 }
 
 /// The path and query have more than `max` bytes.
 pub(crate) fn uri_too_long(max: usize) -> Error {
-    too_large(StatusCode::URI_TOO_LONG, max, format!("the URL has more than {max} bytes"))
+    too_large(
+        StatusCode::URI_TOO_LONG,
+        max,
+        format!("the URL is too long: it must have at most {max} bytes"),
+    )
 }
 
 /// The head of the request is larger than allowed.
 pub(crate) fn head_too_large(bytes_max: usize, fields_max: usize) -> Error {
-    let detail =
-        format!("the head of the request has more than {bytes_max} bytes or {fields_max} fields");
+    let detail = format!(
+        "the request's headers are too large: they must have at most {bytes_max} bytes and {fields_max} fields"
+    );
     too_large(StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, bytes_max, detail)
 }
 
@@ -56,8 +68,9 @@ pub(crate) fn condition_required() -> Error {
 /// The request was not executed because of a limit of the whole server.
 pub(crate) fn overloaded(limit: &'static str, max: u64) -> Error {
     let mut error = Error::unavailable(Unready::Overloaded);
-    error.detail =
-        Some(format!("the limit {limit} of {max}, or this key's share of it, is reached"));
+    error.detail = Some(format!(
+        "the limit {limit} of {max}, or this key's share of it, is reached: try again later"
+    ));
     (error.limit, error.max) = (Some(limit.to_owned()), Some(max));
     error
 }

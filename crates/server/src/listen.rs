@@ -278,13 +278,24 @@ pub(crate) async fn handle_accept_error(
     match errno {
         Some(Errno::MFILE | Errno::NFILE | Errno::NOBUFS | Errno::NOMEM) => {
             let made_room = connections.close_idlest();
-            tracing::warn!(event = "descriptors_exhausted", door = name, made_room, error = %error);
+            tracing::warn!(
+                event = "descriptors_exhausted",
+                door = name,
+                made_room,
+                error = %error,
+                "cannot accept a connection: raise the limit of open files, or free memory"
+            );
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
         }
         // The client disconnected before the accept; others are not affected.
         Some(Errno::CONNABORTED | Errno::CONNRESET | Errno::PROTO | Errno::INTR) => {}
         _ => {
-            tracing::warn!(event = "accept_failed", door = name, error = %error);
+            tracing::warn!(
+                event = "accept_failed",
+                door = name,
+                error = %error,
+                "cannot accept a connection, trying again"
+            );
             tokio::time::sleep(ACCEPT_RETRY_DELAY).await;
         }
     }

@@ -61,7 +61,11 @@ pub(crate) fn report(state: ServiceState) {
         return;
     };
     if let Err(error) = send(&socket, &message(state)) {
-        tracing::warn!(event = "notify_failed", error = %error);
+        tracing::warn!(
+            event = "notify_failed",
+            error = %error,
+            "cannot report the server's state to systemd"
+        );
     }
 }
 

@@ -86,7 +86,12 @@ impl OpenedSessions {
             }
         };
         if timeout(END_TIMEOUT, ending).await.is_err() {
-            tracing::warn!(event = "sessions_not_ended", sessions = self.ends().len());
+            tracing::warn!(
+                event = "sessions_not_ended",
+                sessions = self.ends().len(),
+                "the storage did not respond during the shutdown: the locks of these sessions stay held until their \
+                 TTL ends"
+            );
         }
     }
 

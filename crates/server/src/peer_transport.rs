@@ -132,7 +132,7 @@ fn explain(error: io::Error) -> io::Error {
     match about_the_key {
         Some(Error::InvalidCertificate(_) | Error::AlertReceived(_)) => io::Error::new(
             io::ErrorKind::PermissionDenied,
-            "the other side has another peer secret, or is no node",
+            "the other side has another peer secret, or is not a Tenure node: check --peers and --peer-secret-file",
         ),
         _ => error,
     }

@@ -82,7 +82,7 @@ pub enum StartError {
         error: std::io::Error,
     },
     /// The log cannot be opened.
-    #[error(transparent)]
+    #[error("{0}{advice}", advice = recovery_advice(.0))]
     Log(#[from] OpenError),
     /// The database cannot be used.
     #[error(transparent)]
@@ -119,6 +119,19 @@ impl StartError {
                 Exit::Unreachable
             }
         }
+    }
+}
+
+/// Not part of [`OpenError`], which also describes a damaged snapshot that the log recovers from.
+fn recovery_advice(error: &OpenError) -> &'static str {
+    match error {
+        OpenError::Damaged { .. } => {
+            ". If this is a node of a cluster whose other nodes work, start it with an empty directory and run \
+             `tenure cluster add`. Otherwise restore a backup with `tenure cluster restore`. Without a backup, stop \
+             all lock holders, and start with an empty directory and --epoch N, or fencing tokens begin at 1 again. \
+             N must be above every epoch used so far: 1 if you have never restored or set one"
+        }
+        _ => "",
     }
 }
 

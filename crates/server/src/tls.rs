@@ -110,7 +110,7 @@ pub enum TlsError {
         error: rustls::Error,
     },
     /// The CA of client certificates cannot be used.
-    #[error("the authority in {} cannot be used: {error}", path.display())]
+    #[error("the CA certificate in {} cannot be used: {error}", path.display())]
     ClientCa {
         /// The file.
         path: PathBuf,
@@ -302,8 +302,8 @@ fn warnings(certificate: &CertificateDer<'_>, now: ASN1Time) -> Vec<String> {
         .is_ok_and(|constraints| constraints.is_some_and(|constraints| constraints.value.ca));
     if is_authority {
         warnings.push(
-            "is that of an authority, and many clients, `tenure` among them, reject it for a server: make it with \
-             basicConstraints=CA:FALSE"
+            "is that of a certificate authority, and many clients, `tenure` among them, reject it for a server: make \
+             it with basicConstraints=CA:FALSE"
                 .to_owned(),
         );
     }

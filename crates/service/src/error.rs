@@ -82,7 +82,7 @@ impl Error {
 
     /// Two fields exclude each other, and both are there.
     pub fn exclusive(field: &str, other: &str) -> Self {
-        let detail = format!("`{field}` and `{other}` exclude each other");
+        let detail = format!("`{field}` and `{other}` exclude each other: give only one");
         Self::field(field, BadReason::Duplicate, detail)
     }
 
@@ -93,7 +93,10 @@ impl Error {
 
     /// The backend cannot do this, and has not done any part of it.
     pub fn not_supported(capability: &str) -> Self {
-        let mut error = Self::with_detail(Code::NotSupported, "this server cannot do that");
+        let mut error = Self::with_detail(
+            Code::NotSupported,
+            format!("this server was not set up for `{capability}` requests"),
+        );
         error.backend = Some("log".to_owned());
         error.capability = Some(capability.to_owned());
         error
@@ -109,7 +112,9 @@ impl Error {
                 "this node cannot reach a majority or its leader, or its disk does not respond; `tenure health` says which"
             }
             Unready::StorageFull => "no space is left on the disk, or in the database",
-            Unready::Overloaded => "more requests are waiting than can be queued",
+            Unready::Overloaded => {
+                "the server is overloaded: more requests are waiting than can be queued"
+            }
             Unready::StoreDown => "the database does not respond",
             Unready::StoreRefused => {
                 "the database rejects this request: a permission or a table may be missing (see `write_refused` and \
@@ -136,7 +141,7 @@ impl Error {
 
     /// The request is still queued: the client sends it again with the same id.
     pub fn waiting(place: &Queued) -> Self {
-        let detail = "the request is queued; send it again";
+        let detail = "the request is queued; send it again with the same id to keep waiting";
         let mut error = Self::with_detail(Code::Waiting, detail);
         error.request_id = Some(place.request.clone());
         error.position = Some(place.position);
@@ -149,7 +154,8 @@ impl Error {
 
     /// A newer connection sent the same request and gets the response, or the result is not known here.
     pub fn superseded(request: Option<RequestId>) -> Self {
-        let detail = "this connection gets no result: unless a newer one has, send the request again with this id";
+        let detail = "the result is not available on this connection: send the request again with the same id, \
+            unless you already have";
         let mut error = Self::with_detail(Code::Waiting, detail);
         error.request_id = request;
         error.retry_after = Some(Seconds::ZERO);
@@ -170,7 +176,8 @@ impl Error {
         let mut error = Self::from(Forbidden { needs: Needs::Prefix });
         let own: Vec<&str> = identity.prefixes.iter().map(|prefix| prefix.as_str()).collect();
         if !own.is_empty() {
-            error.detail = Some(cut(format!("this key covers only {}", own.join(", "))));
+            error.detail =
+                Some(cut(format!("this key covers only names that begin with {}", own.join(", "))));
         }
         error
     }
@@ -205,7 +212,7 @@ impl Error {
     #[must_use]
     pub(crate) fn of_break(mut self, token: Option<Token>) -> Self {
         if let (Some(token), Code::Held, Some(detail)) = (token, self.code, &mut self.detail) {
-            *detail = format!("token {token} is not a holder's: {detail}");
+            *detail = format!("no current holder has token {token}: {detail}");
         }
         self
     }
@@ -244,7 +251,13 @@ impl From<SubmitError> for Error {
 
 impl From<Forbidden> for Error {
     fn from(forbidden: Forbidden) -> Self {
-        let mut error = Error::with_detail(Code::Forbidden, forbidden.to_string());
+        let detail = match forbidden.needs {
+            Needs::AdminListener => {
+                "this request must be sent to the server's admin_listen address".to_owned()
+            }
+            Needs::Role(_) | Needs::Prefix => forbidden.to_string(),
+        };
+        let mut error = Error::with_detail(Code::Forbidden, detail);
         error.needs = Some(match forbidden.needs {
             Needs::Role(role) => role_name(role).to_owned(),
             other => other.to_string(),

@@ -142,10 +142,13 @@ pub fn role_named(word: &str) -> Option<Role> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unauthenticated {
     /// It has no key.
-    #[error("no API key: send `Authorization: Bearer KEY`")]
+    #[error(
+        "no API key: set TENURE_API_KEY (after a login, `tenure env` prints the settings), or send `Authorization: \
+         Bearer KEY`"
+    )]
     Missing,
     /// The `Authorization` header is not `Bearer KEY`.
-    #[error("the Authorization header is not `Bearer KEY`")]
+    #[error("the Authorization header must have the form `Bearer KEY`")]
     Malformed,
     /// No such key, or it has expired. The client is not told which.
     #[error("this API key is not known here")]
@@ -165,7 +168,7 @@ pub enum Unauthenticated {
 
 /// A limit is reached: retry later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the limit {limit} of {max} is reached")]
+#[error("the limit {limit} of {max} is reached: try again later")]
 pub struct Limited {
     /// Its name: `requests_per_second`, `auth_failures`, `waiters`, `sessions`.
     pub limit: &'static str,

@@ -110,11 +110,15 @@ impl Service {
 
 fn checked_prefixes(identity: &Identity, query: &IncidentsQuery) -> Result<Vec<String>, Error> {
     if query.kind == Some(IncidentKind::Other) {
-        let detail = "`kind` is `broken`, `lost`, `job_failed`, `gave_up` or `long_wait`";
+        let detail = "`kind` must be `broken`, `lost`, `job_failed`, `gave_up` or `long_wait`";
         return Err(Error::field("kind", BadReason::Syntax, detail));
     }
     if query.runs_per_job == Some(0) {
-        return Err(Error::field("runs_per_job", BadReason::Range, "`runs_per_job` is 1 or more"));
+        return Err(Error::field(
+            "runs_per_job",
+            BadReason::Range,
+            "`runs_per_job` must be at least 1",
+        ));
     }
     let prefix = match (&query.name, &query.prefix) {
         (Some(_), Some(_)) => return Err(Error::exclusive("name", "prefix")),

@@ -356,7 +356,11 @@ fn read(row: &RowView) -> Result<Resource, SubmitError> {
 
 /// A row that no version of this program wrote is not changed.
 fn damaged(row: &RowView) -> SubmitError {
-    tracing::error!(event = "record_unreadable", resource = %row.key);
+    tracing::error!(
+        event = "record_unreadable",
+        resource = %row.key,
+        "cannot decode this resource: another program or a newer Tenure may have written it"
+    );
     SubmitError::Unavailable(Unready::StoreDown)
 }
 

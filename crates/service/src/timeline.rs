@@ -240,7 +240,7 @@ fn lane_limit(query: &TimelineQuery) -> Result<usize, Error> {
             Error::field(
                 "limit",
                 BadReason::Range,
-                format!("`limit` is a number from 0 to {LANES_MAX}"),
+                format!("`limit` must be from 0 to {LANES_MAX}"),
             )
         },
     )

@@ -519,7 +519,7 @@ fn cluster_is_recovered_from_its_last_node() {
         let restore = ["cluster", "restore", from, "--data", "data"];
         run(clean(crate::server::TENURE, home.path()).args(restore))
     };
-    assert!(restore(".").stderr.contains("a directory without a log"));
+    assert!(restore(".").stderr.contains("a directory without Tenure's data"));
     let done = restore("old");
     assert!(
         done.stdout.contains("1 grant, 0 waiters, 0 sessions, 1 row; epoch 1"),

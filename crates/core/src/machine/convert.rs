@@ -19,7 +19,10 @@ impl Machine {
         check_at_most("wait", convert.wait, limits::WAIT_MAX)?;
         let id = self.held_by_lease(&convert.lease, Some(&convert.name))?;
         if self.lock_mut(&convert.name).kind != Kind::Plain {
-            return Err(invalid("mode", "a semaphore has none"));
+            return Err(invalid(
+                "mode",
+                "cannot be changed for a semaphore, which is neither shared nor exclusive",
+            ));
         }
         // A client that knows the lease has received the grant.
         self.set_grace(id, None);

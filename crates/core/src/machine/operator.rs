@@ -93,7 +93,10 @@ impl Machine {
     pub(super) fn resize(&mut self, resize: &Resize) -> RuleResult<Answer> {
         let Some(lock) = self.state.locks.get_mut(&resize.name).filter(|lock| !lock.is_idle())
         else {
-            return Err(invalid("permits", "of an unused lock are those of its next request"));
+            return Err(invalid(
+                "permits",
+                "cannot be changed while nobody holds or waits for the lock: its next request sets the number",
+            ));
         };
         if lock.kind == Kind::Plain {
             return refuse(Refusal::CapacityMismatch { name: resize.name.clone(), permits: None });

@@ -218,7 +218,7 @@ impl Machine {
             return Ok(Answer::Released(self.cancel_upgrade(id, upgrade_id)));
         }
         if cancel.names.is_empty() && !self.is_numbered(cancel) {
-            return Err(invalid("name", "is needed to find a request that the client named"));
+            return Err(invalid("name", "must be given to cancel a request by its ID"));
         }
         let session = cancel.session.map(|handle| handle.id);
         let key = request_key(&cancel.caller.key, session, cancel.names.iter(), &cancel.request);

@@ -243,5 +243,5 @@ fn reject_ttl(renew: &Renew) -> RuleResult<()> {
 }
 
 fn ttl_of_session() -> Box<Refusal> {
-    invalid("ttl", "is the session's own for what a session holds")
+    invalid("ttl", "cannot be set for a lock in a session, which has the session's TTL")
 }

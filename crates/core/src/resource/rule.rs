@@ -116,7 +116,10 @@ pub enum Refusal {
         is_orphaned: bool,
     },
     /// The resource has a status in which this step is not possible, now or later.
-    #[error("the status is {status}; possible operations: {}", list(allowed))]
+    #[error(
+        "this operation is not allowed while the status is {status}; possible operations: {}",
+        list(allowed)
+    )]
     WrongState {
         /// The status.
         status: Status,
@@ -148,9 +151,9 @@ pub enum Refusal {
 
 fn activity(status: Status) -> &'static str {
     match status {
-        Status::Build => "creates it",
-        Status::Updating => "changes it",
-        Status::Deleting => "deletes it",
+        Status::Build => "is creating it",
+        Status::Updating => "is changing it",
+        Status::Deleting => "is deleting it",
         Status::Active | Status::Error => "has it",
     }
 }

@@ -27,7 +27,7 @@ const HISTORY_KEYS: u32 = 7;
 pub enum BadSnapshot {
     /// The snapshot was written by an incompatible version of the program.
     #[error(
-        "the snapshot has format {found}, this program reads formats up to {}",
+        "the snapshot has format {found}, but this program reads formats up to {}: install a newer version of Tenure",
         FormatVersion::LATEST
     )]
     Version {

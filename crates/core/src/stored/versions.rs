@@ -37,9 +37,9 @@ impl Command {
         match self {
             _ if has_date => needs("a release with a delay", FormatVersion::DATED_DELAYS),
             Command::Amend(_) => needs("changing a value", FormatVersion::AMEND),
-            Command::RenewByToken(_) => needs("this extension", FormatVersion::AMEND),
+            Command::RenewByToken(_) => needs("extending a lock in this way", FormatVersion::AMEND),
             Command::Transaction(_) => needs("a transaction", FormatVersion::TRANSACTIONS),
-            _ if has_details => needs("this kind of key", FormatVersion::AMEND),
+            _ if has_details => needs("this kind of Redis key", FormatVersion::AMEND),
             Command::Job(job) => Some(match job.action {
                 JobAction::Declare(..) | JobAction::Adopt | JobAction::Forget => {
                     Requirement::SCHEDULERS

@@ -173,7 +173,7 @@ impl Coordinator {
         handle: &SessionHandle,
     ) -> Result<Answer, SubmitError> {
         if renew.ttl.is_some() {
-            let why = "is the session's own for what a session holds";
+            let why = "cannot be set for a lock in a session, which has the session's TTL";
             return Ok(refused(Refusal::Invalid { field: "ttl", why }));
         }
         match self.sessions.extend(flows, handle).await {

@@ -51,7 +51,11 @@ pub(super) async fn run(context: Arc<ClusterContext>) {
                 });
             }
             Err(error) => {
-                tracing::warn!(event = "peer_not_accepted", %error);
+                tracing::warn!(
+                    event = "peer_not_accepted",
+                    %error,
+                    "cannot accept a connection at the peer port"
+                );
                 sleep(ACCEPT_RETRY_DELAY).await;
             }
         }

@@ -94,7 +94,7 @@ async fn verify_caller(
     if answering.node != node {
         let other = answering.node;
         return Err(Rejection::from(format!(
-            "node {node} connects, but node {other} is at {address}"
+            "node {node} connects, but node {other} is at {address}: check --node-id and --peers of both"
         )));
     }
     Err(Rejection::from(format!(
@@ -127,11 +127,16 @@ fn check_handshake(
         );
     }
     if from.node == own.node {
-        return Err(format!("there are two nodes {to}, or the node has connected to itself").into());
+        return Err(format!(
+            "there are two nodes {to}, or the node has connected to itself: check --node-id and \
+            --peers"
+        )
+        .into());
     }
     if handshake.rules != RULES {
         return Err(format!(
-            "node {} applies the log by version {} of the lock rules, this one by {RULES}: stop all nodes, and start them with one version",
+            "node {} uses version {} of the lock rules, but this node uses version {RULES}: stop all nodes, and \
+             start them with one version of Tenure",
             from.node, handshake.rules
         ).into());
     }
@@ -144,7 +149,8 @@ fn check_handshake(
         && !is_joining
     {
         return Err(format!(
-            "node {to} belongs to cluster {own_cluster:016x}, not to {other_cluster:016x}"
+            "node {to} belongs to cluster {own_cluster:016x}, not to {other_cluster:016x}: check --peers and the \
+             data directories of both nodes"
         )
         .into());
     }

@@ -34,7 +34,8 @@ fn warn_of_ignored_addresses(context: &ClusterContext) {
     // A node without other members takes its address from `peers`.
     for (peer, Member { peer: stored, .. }) in members.iter().filter(|_| members.len() > 1) {
         if let Some(configured) = context.membership.peers.get(peer).filter(|it| *it != stored) {
-            let advice = "the stored address counts: to move a node, remove it from the cluster and add it again";
+            let advice = "the cluster uses the stored address, not the one in --peers: to move a node, remove it \
+                from the cluster and add it again";
             tracing::warn!(event = "peer_address_ignored", peer, configured, stored, advice);
         }
     }
@@ -101,7 +102,11 @@ async fn found_cluster(context: &ClusterContext, others: Vec<NodeInfo>) {
     let members: BTreeMap<_, _> = others.into_iter().chain([own]).map(member).collect();
     match context.raft.initialize(members).await {
         Ok(()) => tracing::info!(event = "cluster_begun", nodes = peers.len()),
-        Err(error) => tracing::error!(event = "cluster_not_begun", %error),
+        Err(error) => tracing::error!(
+            event = "cluster_not_begun",
+            %error,
+            "cannot form the cluster: report this as a bug"
+        ),
     }
 }
 
@@ -164,7 +169,11 @@ async fn invite_peers(context: &ClusterContext) {
     if (!is_named || members.len() == 1)
         && let Err(why) = context.set_own_address(address).await
     {
-        return tracing::error!(event = "cluster_not_begun", %why);
+        return tracing::error!(
+            event = "cluster_not_begun",
+            %why,
+            "cannot form the cluster: report this as a bug"
+        );
     }
     while has_only_vote() {
         for (node, peer) in context.membership.other_peers() {

@@ -41,7 +41,7 @@ impl fmt::Display for ClusterChange {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ChangeError {
     /// There is no member with this id.
-    #[error("there is no node {0} in this cluster")]
+    #[error("node {0}: the cluster has no such member; `tenure cluster status` lists them")]
     NoMember(u64),
     /// The change was rejected. The text gives the reason and the remedy.
     #[error("{0}")]
@@ -50,7 +50,7 @@ pub enum ChangeError {
     #[error("no leader can be reached")]
     NoLeader,
     /// The change may have been made, or may still be made. The [`Report`](crate::Report) shows the current members.
-    #[error("it is not known whether the cluster changed")]
+    #[error("it is not known whether the cluster changed: check with `tenure cluster status`")]
     Unknown,
 }
 

@@ -119,14 +119,16 @@ fn log_standby(reason: StandbyReason) {
         StandbyReason::Listening => {}
         StandbyReason::OldData => tracing::error!(
             event = "data_is_old",
-            "this node's data is an older copy, from before other nodes joined: it waits for the leader. If it has served clients \
-             since, it needs an empty directory and `tenure cluster add`"
+            "this node's data is an older copy, from before other nodes joined: it waits for the leader. If it has \
+             served clients since, restart only this node with an empty directory, and run `tenure cluster add` at \
+             another member"
         ),
         StandbyReason::SecondCluster { member } => tracing::error!(
             event = "cluster_duplicated",
             peer = member,
-            "this node has formed a second cluster beside that of this peer, and does not serve clients: it needs an empty \
-             directory and `tenure cluster add`. If the peer's cluster is obsolete, stop its nodes and restart this one"
+            "this node has formed a second cluster beside that of this peer, and does not serve clients: restart \
+             only this node with an empty directory, and run `tenure cluster add` at the peer. If the peer's cluster \
+             is obsolete, stop its nodes and restart this one instead"
         ),
         StandbyReason::Rival { node, is_serving } => log_rival(node, is_serving),
     }
@@ -135,7 +137,8 @@ fn log_standby(reason: StandbyReason) {
 fn log_rival(peer: u64, is_serving: bool) {
     let remedy = match is_serving {
         true => {
-            "if that cluster is the right one, this node needs an empty directory and `tenure cluster add`"
+            "if that cluster is the right one, restart only this node with an empty directory, and run `tenure \
+             cluster add` at the peer"
         }
         false => {
             "if that node was removed from this cluster, stop it and remove it from `peers`; if it is new, check its peer secret"

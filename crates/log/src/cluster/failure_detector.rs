@@ -74,7 +74,11 @@ fn report_gone_nodes(context: &ClusterContext, gone: &mut BTreeSet<u64>) {
         if !is_other || context.connections.get(node, &member).silent_for() < NODE_GONE_AFTER {
             gone.remove(&node);
         } else if gone.insert(node) {
-            tracing::warn!(event = "peer_gone", peer = node);
+            tracing::warn!(
+                event = "peer_gone",
+                peer = node,
+                "this peer is silent: its waiting clients lose their position unless they reconnect to another node"
+            );
             context.state_machine.require_listener_announcements();
         }
     }

@@ -29,7 +29,9 @@ pub(super) async fn read_frame(
     let (length, call) = head.split_at(4);
     let length = u32::from_le_bytes(length.try_into().expect("4 bytes")) as usize;
     if length > FRAME_BYTES_MAX {
-        let why = format!("a message of {length} bytes: the other side is not a Tenure node");
+        let why = format!(
+            "a message of {length} bytes is too large: the other side is not a Tenure node"
+        );
         return Err(io::Error::new(io::ErrorKind::InvalidData, why));
     }
     let mut body = vec![0; length];

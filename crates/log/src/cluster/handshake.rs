@@ -172,8 +172,8 @@ pub(super) fn other_data(info: &NodeInfo, peer: &str) -> String {
         ),
         // No remedy, because the list of members may be what is out of date.
         Some(_) => format!(
-            "node {node} has other data than the list of members names: either the data or the list is from before node {node} \
-             was replaced"
+            "node {node} has other data than the member list expects: either its data or the list is from before \
+             node {node} was replaced"
         ),
     }
 }
@@ -188,7 +188,8 @@ fn check_protocol(version: u64) -> io::Result<()> {
         return Ok(());
     }
     Err(rejected(format!(
-        "the other node uses version {version} of the protocol between nodes, this one {PROTOCOL}"
+        "the other node uses version {version} of the protocol between nodes, this one {PROTOCOL}: install the same \
+         version of Tenure on both"
     )))
 }
 

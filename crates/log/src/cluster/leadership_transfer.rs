@@ -36,7 +36,11 @@ impl ClusterContext {
             timeout(READY_WAIT_MAX, getting_ready).await?;
             timeout(TAKE_OVER_MAX, self.transfer_to(successor, &connection)).await
         };
-        let refused = || ChangeError::Refused(format!("node {successor} did not take over"));
+        let refused = || {
+            ChangeError::Refused(format!(
+                "node {successor} did not take over as the leader: check it with `tenure cluster status`, and try again"
+            ))
+        };
         transferring.await.map_err(|_| refused())?;
         let leader = self.membership.leadership().leader;
         let took_over = leader.is_some_and(|leader| to.is_none_or(|to| to == leader));
@@ -82,7 +86,7 @@ impl ClusterContext {
         let voters = self.other_voters();
         match to {
             Some(to) if to == own_id => {
-                Err(ChangeError::Refused(format!("node {to} leads already")))
+                Err(ChangeError::Refused(format!("node {to} is already the leader")))
             }
             Some(to) if voters.contains(&to) => Ok(to),
             Some(to) => Err(ChangeError::NoMember(to)),
@@ -98,7 +102,11 @@ impl ClusterContext {
                         matched.get(voter).copied(),
                     )
                 });
-                best.ok_or_else(|| ChangeError::Refused("there is no other node".to_owned()))
+                best.ok_or_else(|| {
+                    ChangeError::Refused(
+                        "there is no other node that could become the leader".to_owned(),
+                    )
+                })
             }
         }
     }

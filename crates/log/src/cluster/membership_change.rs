@@ -122,7 +122,7 @@ impl ClusterContext {
         // The request may be a repetition after an unknown outcome: the node may have joined without a vote.
         if members.get(&id).is_some_and(|member| member.peer != peer) {
             return Err(ChangeError::Refused(format!(
-                "node {id} is a member already, with another address: remove it first"
+                "node {id} is a member already, with another address: remove it first, with `tenure cluster remove {id}`"
             )));
         }
         let change = Member { peer: peer.clone(), ..Member::default() };
@@ -235,7 +235,9 @@ impl ClusterContext {
         }
         let voters = self.membership.voters();
         if voters == [id] {
-            return Err(ChangeError::Refused(format!("node {id} is the only one with a vote")));
+            return Err(ChangeError::Refused(format!(
+                "node {id} cannot be removed, because it is the only one with a vote: add another node first"
+            )));
         }
         if voters.contains(&id) {
             self.check_majority(&voters)?;
@@ -259,7 +261,7 @@ impl ClusterContext {
             }
             Ok(())
         };
-        let why = "there would be no majority of nodes that have caught up: try again soon";
+        let why = "after this removal, there would be no majority of nodes that have caught up: try again soon";
         timeout(READY_WAIT_MAX, waiting).await.map_err(|_| ChangeError::Refused(why.to_owned()))?
     }
 
@@ -273,7 +275,7 @@ impl ClusterContext {
         }
         let voters: Vec<String> = voters.iter().map(u64::to_string).collect();
         Err(ChangeError::Refused(format!(
-            "there would be no majority of nodes {}; down: {}",
+            "there would be no majority of nodes {}; down: {}. Start the nodes that are down, and try again",
             voters.join(", "),
             silent.join(", ")
         )))
@@ -318,7 +320,8 @@ fn to_change_result<T>(result: RaftResult<T>) -> ChangeResult {
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_),
         ))) => Err(ChangeError::Refused(
-            "another change is in progress: it ends once majorities of the old and of the new members have it".to_owned(),
+            "another change is in progress: try again when `tenure cluster status` shows that it has ended. It needs \
+             majorities of the old and of the new members".to_owned(),
         )),
         Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(why))) => {
             Err(ChangeError::Refused(why.to_string()))

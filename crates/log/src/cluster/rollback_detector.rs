@@ -54,8 +54,8 @@ impl RollbackDetector {
             tracing::error!(
                 event = "entries_forgotten",
                 entry = applied.index,
-                "the leader has another entry in the place of one that was applied here: this node or the majority was started \
-                 with an older copy of its data"
+                "this node has applied a write that the leader does not have, so one side was started with an older \
+                 copy of its data. If this node has the old data, replace it; if the others do, restore a backup"
             );
         }
         !self.has_diverged()

@@ -27,8 +27,13 @@ impl ClusterContext {
     /// Handles a request and returns the encoded reply. `None`: the connection gets none, because the node is stopping,
     /// cannot decode the request or must not follow its sender.
     pub(super) async fn handle_request(&self, call: u64, request: &[u8]) -> Option<Vec<u8>> {
-        let request = postcard::from_bytes(request)
-            .inspect_err(|error| tracing::error!(event = "peer_not_understood", %error));
+        let request = postcard::from_bytes(request).inspect_err(|error| {
+            tracing::error!(
+                event = "peer_not_understood",
+                %error,
+                "cannot decode the message of another node"
+            );
+        });
         match request.ok()? {
             Request::Append(append) => encode_reply(call, &self.append(append).await?),
             Request::Vote { vote, last, transfer_from } => {
@@ -59,7 +64,13 @@ impl ClusterContext {
     async fn append(&self, append: AppendRequest<'_>) -> Option<AppendReply> {
         let entries = append.entries.iter().map(from_stored_entry).collect::<Result<Vec<_>, _>>();
         let entries = entries
-            .inspect_err(|error| tracing::error!(event = "peer_not_understood", error))
+            .inspect_err(|error| {
+                tracing::error!(
+                    event = "peer_not_understood",
+                    error,
+                    "cannot decode the message of another node"
+                );
+            })
             .ok()?;
         let led = entries.iter().map(|entry| entry_id(entry.log_id)).chain(append.before);
         if !self.is_consistent_with(append.vote.term, led) {

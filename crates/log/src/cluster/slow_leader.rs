@@ -30,7 +30,12 @@ pub(super) async fn run(context: Arc<ClusterContext>) {
             reply.slowest_sync.filter(|_| is_fit).map(|sync| (node, sync))
         });
         let Some(to) = faster_node(*own.start(), others) else { continue };
-        tracing::warn!(event = "leader_disk_slow", sync = ?own.start(), to);
+        tracing::warn!(
+            event = "leader_disk_slow",
+            sync = ?own.start(),
+            to,
+            "transferring the leadership to a node with a faster disk"
+        );
         if let Err(why) = context.transfer_leadership(Some(to)).await {
             tracing::warn!(event = "cluster_not_changed", %why);
         }

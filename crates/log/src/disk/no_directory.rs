@@ -13,7 +13,7 @@ pub(crate) enum NoDirectory {}
 impl NoDirectory {
     /// Always fails, and says what to use instead.
     pub(crate) fn open(path: &Path) -> Result<Self, OpenError> {
-        let why = "a log on disk needs Unix; connect to a server, or use memory:";
+        let why = "a data directory needs Unix: connect to a server, or use the URL `memory:`";
         let error = io::Error::new(io::ErrorKind::Unsupported, why);
         Err(OpenError::Io { what: "store locks in", path: path.into(), error })
     }

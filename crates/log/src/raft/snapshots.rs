@@ -35,7 +35,11 @@ impl StateMachine {
             Err(error) if !self.monitor.is_stopping() => {
                 // The files may be damaged, but the state in memory is sound: blocking writers is better than no snapshot.
                 self.monitor.metrics.failed(Operation::Read);
-                tracing::error!(event = "snapshot_not_copied", %error, "taking this snapshot from memory, which blocks commands");
+                tracing::error!(
+                    event = "snapshot_not_copied",
+                    %error,
+                    "cannot build a snapshot from the files, so requests pause for it: check the disk"
+                );
                 Ok(self.snapshot_in_place(files))
             }
             copied => copied,
@@ -84,7 +88,11 @@ impl StateMachine {
                 }
                 Err(error) => {
                     self.monitor.metrics.failed(Operation::Snapshot);
-                    tracing::error!(event = "snapshot_failed", %error, "trying again");
+                    tracing::error!(
+                        event = "snapshot_failed",
+                        %error,
+                        "cannot write a snapshot, trying again: check the disk and its free space"
+                    );
                     if self.monitor.pause(SAVE_RETRY_DELAY) {
                         return Err(error);
                     }
@@ -113,7 +121,11 @@ impl SnapshotSource for StateMachine {
             && snapshots.newest_meta().as_ref() == Some(meta)
         {
             self.monitor.metrics.failed(Operation::Read);
-            tracing::error!(event = "snapshot_not_read", %error, "making a new one");
+            tracing::error!(
+                event = "snapshot_not_read",
+                %error,
+                "cannot read the snapshot, making a new one: check the disk"
+            );
             self.save_snapshot()?;
         }
         snapshot

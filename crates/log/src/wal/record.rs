@@ -171,7 +171,7 @@ pub(crate) fn decode(payload: &[u8]) -> Result<Record<'_>, String> {
     match postcard::take_from_bytes(payload) {
         Ok((record, [])) => Ok(record),
         Ok((_, rest)) => Err(format!("there are {} extra bytes after a record", rest.len())),
-        Err(error) => Err(format!("not a record of this version: {error}")),
+        Err(error) => Err(format!("this version of Tenure cannot decode a record: {error}")),
     }
 }
 

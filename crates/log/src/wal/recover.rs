@@ -148,7 +148,7 @@ impl Reader<'_> {
             return Ok(());
         }
         let why = match pages.get(&begun) {
-            None => "it is missing, and it is the newest one",
+            None => "this newest file of the log is missing",
             Some(FirstPage::Broken(why) | FirstPage::Foreign(why)) => why,
             Some(FirstPage::Header(_) | FirstPage::Prepared) => "its header is missing",
         };

@@ -109,7 +109,7 @@ pub(crate) fn read_header(file: &[u8], identity: Identity, number: u64) -> First
         Err(page) => return page,
     };
     if header.identity != identity {
-        return FirstPage::Foreign("it belongs to another log".into());
+        return FirstPage::Foreign("it comes from another data directory".into());
     }
     if header.number != number {
         return FirstPage::Foreign(format!("it is segment {} under another name", header.number));

@@ -185,7 +185,12 @@ impl Allocator {
             Job::Remove(name) => {
                 if let Err(error) = self.disk.remove(&name) {
                     self.monitor.metrics.failed(Operation::Purge);
-                    tracing::warn!(event = "segment_kept", %name, %error, "cannot remove it");
+                    tracing::warn!(
+                        event = "segment_kept",
+                        %name,
+                        %error,
+                        "cannot remove an unused file of the data directory: check its permissions"
+                    );
                 }
             }
             Job::Prepare { number, from } => self.prepare(number, from),
@@ -228,7 +233,11 @@ impl Allocator {
             }
             Err(error) => {
                 self.monitor.metrics.failed(Operation::Prepare);
-                tracing::error!(event = "segment_not_made", %error, "trying again");
+                tracing::error!(
+                    event = "segment_not_made",
+                    %error,
+                    "cannot create a file in the data directory, trying again: check free space and permissions"
+                );
                 state.failing = true;
                 if is_full(&error) {
                     self.monitor.health.change(|flags| flags.full = true);

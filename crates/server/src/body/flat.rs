@@ -60,7 +60,10 @@ pub(crate) fn decoded(text: &str, plus: bool) -> Result<String, &'static str> {
             b'%' => {
                 let digit = |at: usize| bytes.get(at).and_then(|b| char::from(*b).to_digit(16));
                 let pair = digit(at + 1).zip(digit(at + 2));
-                let (high, low) = pair.ok_or("a `%` is not followed by two hexadecimal digits")?;
+                let (high, low) = pair.ok_or(
+                    "a `%` must be followed by two hexadecimal digits: write `%25` for the \
+                    character itself",
+                )?;
                 at += 2;
                 u8::try_from(high * 16 + low).expect("two digits are a byte")
             }
@@ -70,7 +73,7 @@ pub(crate) fn decoded(text: &str, plus: bool) -> Result<String, &'static str> {
         clear.push(byte);
         at += 1;
     }
-    String::from_utf8(clear).map_err(|_| "it is not UTF-8")
+    String::from_utf8(clear).map_err(|_| "the percent-encoded text is not UTF-8")
 }
 
 fn part(text: &str, field: Option<&str>) -> Result<String, FormError> {

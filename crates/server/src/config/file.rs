@@ -155,7 +155,7 @@ pub(super) struct LogSection {
 /// A list of strings, or one string alone.
 fn texts<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<String>, D::Error> {
     #[derive(Deserialize)]
-    #[serde(untagged, expecting = "expected a text in quotes, or a list of such texts")]
+    #[serde(untagged, expecting = "expected a string in quotes, or a list of such strings")]
     enum Written {
         One(String),
         Many(Vec<String>),

@@ -179,10 +179,14 @@ impl Config {
             }
         }
         if self.cluster.is_some() && self.store.is_some() {
-            return Err(value("peers", "servers over a database are no cluster: leave it out"));
+            return Err(value(
+                "peers",
+                "--peers cannot be used with --store: servers that share a database need no peers",
+            ));
         }
         if self.cluster.is_some() && self.settings.durability == Durability::Memory {
-            let why = "a node of a cluster must not forget what it promised: it needs a disk";
+            let why = "a node of a cluster needs a disk, or a restart would lose acknowledged writes: remove \
+                --durability memory";
             return Err(value("durability", why));
         }
         keys::check_distinct(&self.keys)
@@ -220,12 +224,19 @@ fn tls_files(flags: &Overrides, file: &file::TlsSection) -> Result<Option<TlsFil
     let client_ca = pick(&flags.client_ca, &file.client_ca);
     match (cert, key) {
         (Some(cert), Some(key)) => Ok(Some(TlsFiles { cert, key, client_ca })),
-        (None, None) if client_ca.is_some() => {
-            Err(value("tls.client_ca", "client certificates need tls.cert and tls.key too"))
-        }
+        (None, None) if client_ca.is_some() => Err(value(
+            "tls.client_ca",
+            "client certificates need TLS: also set --tls-cert and --tls-key (tls.cert and tls.key in the file)",
+        )),
         (None, None) => Ok(None),
-        (Some(_), None) => Err(value("tls.key", "is missing beside tls.cert")),
-        (None, Some(_)) => Err(value("tls.cert", "is missing beside tls.key")),
+        (Some(_), None) => Err(value(
+            "tls.key",
+            "is missing: the certificate needs its private key, so set --tls-key too",
+        )),
+        (None, Some(_)) => Err(value(
+            "tls.cert",
+            "is missing: the private key needs its certificate, so set --tls-cert too",
+        )),
     }
 }
 
@@ -239,22 +250,31 @@ fn store(flags: &Overrides, file: &file::BackendSection) -> Result<Option<StoreU
     // An empty text in the file means "not set", as in the reference configuration.
     let in_file = file.store.as_ref().filter(|text| !text.is_empty());
     if flags.data.is_some() && flags.store.is_some() {
-        return Err(value("store", "and --data exclude each other: give only one"));
+        return Err(value("store", "--store and --data exclude each other: give only one"));
     }
     if flags.data.is_some() {
         return Ok(None);
     }
     if flags.store.is_none() && in_file.is_some() && file.data.is_some() {
-        return Err(value("backend.store", "and backend.data exclude each other"));
+        return Err(value(
+            "backend.store",
+            "backend.store and backend.data exclude each other: set only one",
+        ));
     }
     let configured = flags.store.as_ref().map(|StoreText(text)| text).or(in_file);
     let Some(text) = configured else { return Ok(None) };
     if flags.durability.is_some() || (flags.store.is_none() && file.durability.is_some()) {
-        return Err(value("durability", "is the database's own where there is a store"));
+        return Err(value(
+            "durability",
+            "cannot be set with --store, because the database's own settings decide it: remove it",
+        ));
     }
     let url = text.parse::<StoreUrl>().map_err(|why| value("store", why.to_string()))?;
     if url.option("prefix").is_some() {
-        return Err(value("store", "a prefix belongs into the URL of clients, not of servers"));
+        return Err(value(
+            "store",
+            "the URL of a server's database must not have `prefix`: put it in the URL of the clients",
+        ));
     }
     Ok(Some(url))
 }
@@ -265,9 +285,10 @@ fn format_version(
 ) -> Result<Option<FormatVersion>, ConfigError> {
     let (first, latest) = (FormatVersion::FIRST, FormatVersion::LATEST);
     match flags.format_version.or(file.format_version).map(FormatVersion::new) {
-        Some(version) if !(first..=latest).contains(&version) => {
-            Err(value("format_version", format!("this program knows only {first} to {latest}")))
-        }
+        Some(version) if !(first..=latest).contains(&version) => Err(value(
+            "format_version",
+            format!("must be from {first} to {latest} in this version of Tenure, not {version}"),
+        )),
         version => Ok(version),
     }
 }
@@ -275,7 +296,7 @@ fn format_version(
 fn epoch(flags: &Overrides, file: &file::BackendSection) -> Result<Option<u64>, ConfigError> {
     match flags.epoch.or(file.epoch) {
         Some(epoch) if epoch > limits::EPOCH_MAX => {
-            Err(value("epoch", format!("is at most {}", limits::EPOCH_MAX)))
+            Err(value("epoch", format!("must be at most {}, not {epoch}", limits::EPOCH_MAX)))
         }
         // Epoch 0 is the first one and needs no command.
         epoch => Ok(epoch.filter(|epoch| *epoch > 0)),
@@ -310,14 +331,14 @@ fn connections(file: &file::File) -> Result<ConnectionLimits, ConfigError> {
         ("limits.session_waits", limits.session_waits_max),
     ];
     if let Some((what, _)) = bounds.iter().find(|(_, max)| *max == 0) {
-        return Err(value(*what, "0 would reject every connection"));
+        return Err(value(*what, "must be at least 1, because 0 would reject every connection"));
     }
     let spans = [
         ("server.header_timeout", limits.header_timeout),
         ("server.idle_timeout", limits.idle_timeout),
     ];
     if let Some((what, _)) = spans.iter().find(|(_, span)| span.is_zero()) {
-        return Err(value(*what, "0 would end every connection at once"));
+        return Err(value(*what, "must be above 0, because 0 would end every connection at once"));
     }
     Ok(limits)
 }
@@ -327,7 +348,9 @@ fn log(flags: &Overrides, file: &file::LogSection) -> Result<LogConfig, ConfigEr
         "auto" => LogFormat::Auto,
         "text" => LogFormat::Text,
         "json" => LogFormat::Json,
-        other => return Err(value("log.format", format!("`{other}` is not auto, text or json"))),
+        other => {
+            return Err(value("log.format", format!("must be auto, text or json, not `{other}`")));
+        }
     };
     let level = flags.log_level.as_ref().or(file.level.as_ref());
     let level = level.cloned().unwrap_or("info".to_owned());
@@ -382,15 +405,18 @@ fn settings(
     let durability = match durability.map_or("disk", String::as_str) {
         "disk" => Durability::Disk,
         "memory" => Durability::Memory,
-        other => return Err(value("durability", format!("`{other}` is not disk or memory"))),
+        other => return Err(value("durability", format!("must be disk or memory, not `{other}`"))),
     };
     let name = flags.name.clone().or(file.server.name.clone()).unwrap_or("tenure".to_owned());
     if name.is_empty() || name.len() > 256 || name.chars().any(char::is_control) {
-        return Err(value("server.name", "has 1 to 256 bytes and no control character"));
+        return Err(value("server.name", "must have 1 to 256 bytes and no control character"));
     }
     let hold = span(file.server.hold, 25);
     if hold > HOLD_MAX {
-        return Err(value("server.hold", "is at most 10m: balancers give up long before"));
+        return Err(value(
+            "server.hold",
+            "must be at most 10m, because load balancers close idle requests long before",
+        ));
     }
     Ok(Settings {
         name,

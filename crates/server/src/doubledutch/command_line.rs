@@ -129,16 +129,16 @@ where
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadLine {
     /// It is empty.
-    #[error("the first argument is the port")]
+    #[error("the first argument must be the port")]
     NoPort,
     /// An option at the end, without a value.
     #[error("`{0}` needs a value")]
     NoValue(String),
     /// Not an option of DoubleDutch.
-    #[error("`{0}` is not one of n, p, t, h, a, c, k")]
+    #[error("unknown option `{0}`: use one of n, p, t, h, a, c, k")]
     UnknownLetter(String),
     /// Not a number, or out of range.
-    #[error("{what} is a number from {range}, not `{text}`")]
+    #[error("{what} must be a number from {range}, not `{text}`")]
     NotANumber {
         /// The argument.
         what: &'static str,
@@ -151,7 +151,7 @@ pub enum BadLine {
     #[error("h only takes 0 (plain HTTP), not `{0}`")]
     OnlyZero(String),
     /// A name that cannot be in a header.
-    #[error("n is a name of printable ASCII characters")]
+    #[error("the name after n must consist of printable ASCII characters")]
     NotAName,
     /// An empty key.
     #[error("a needs a key that is not empty")]
@@ -212,16 +212,16 @@ mod tests {
         for (line, reason) in [
             ("", "the first argument is the port"),
             ("--no-status-tokens", "the first argument is the port"),
-            ("http", "PORT is a number from 1 to 65535, not `http`"),
-            ("0", "PORT is a number from 1 to 65535, not `0`"),
-            ("65536", "PORT is a number from 1 to 65535, not `65536`"),
-            ("+80", "PORT is a number from 1 to 65535, not `+80`"),
+            ("http", "PORT must be a number from 1 to 65535, not `http`"),
+            ("0", "PORT must be a number from 1 to 65535, not `0`"),
+            ("65536", "PORT must be a number from 1 to 65535, not `65536`"),
+            ("+80", "PORT must be a number from 1 to 65535, not `+80`"),
             ("8000 n", "`n` needs a value"),
-            ("8000 x 1", "`x` is not one of n, p, t, h, a, c, k"),
-            ("8000 -p 1", "`-p` is not one of n, p, t, h, a, c, k"),
-            ("8000 p -1", "p is a number from 0 to 4294967295, not `-1`"),
-            ("8000 t 0", "t is a number from 1 to 1024, not `0`"),
-            ("8000 t many", "t is a number from 1 to 1024, not `many`"),
+            ("8000 x 1", "unknown option `x`: use one of n, p, t, h, a, c, k"),
+            ("8000 -p 1", "unknown option `-p`: use one of n, p, t, h, a, c, k"),
+            ("8000 p -1", "p must be a number from 0 to 4294967295, not `-1`"),
+            ("8000 t 0", "t must be a number from 1 to 1024, not `0`"),
+            ("8000 t many", "t must be a number from 1 to 1024, not `many`"),
             ("8000 h 1", "h only takes 0 (plain HTTP), not `1`"),
         ] {
             assert_eq!(parse(line).unwrap_err().to_string(), reason, "line {line:?}");

@@ -303,13 +303,21 @@ fn check_head(request: &Request<Body>, peer: &Peer) -> Result<(), Error> {
         return Err(Error::missing("host"));
     }
     if second.is_some() {
-        return Err(Error::field("host", BadReason::Duplicate, "the header is there twice"));
+        return Err(Error::field(
+            "host",
+            BadReason::Duplicate,
+            "the `host` header must be sent only once",
+        ));
     }
     // Clients of a Unix socket often send its path.
     let is_no_host =
         |host: &HeaderValue| host.as_bytes().iter().any(|byte| b" \t/?#@".contains(byte));
     if peer.address.is_some() && first.is_some_and(is_no_host) {
-        return Err(Error::field("host", BadReason::Syntax, "it is not a host with a port"));
+        return Err(Error::field(
+            "host",
+            BadReason::Syntax,
+            "the `host` header must be HOST or HOST:PORT",
+        ));
     }
     let mut codings = headers.get_all(header::TRANSFER_ENCODING).iter();
     let is_chunked = |coding: &HeaderValue| coding.as_bytes().eq_ignore_ascii_case(b"chunked");
@@ -317,7 +325,7 @@ fn check_head(request: &Request<Body>, peer: &Peer) -> Result<(), Error> {
     if first.is_none_or(is_chunked) && second.is_none() {
         return Ok(());
     }
-    let detail = "`transfer-encoding` is `chunked` or is not there";
+    let detail = "the `transfer-encoding` header must be `chunked`, or be left out";
     Err(Error::field("transfer-encoding", BadReason::Syntax, detail))
 }
 

@@ -95,7 +95,7 @@ async fn serve_requests(
                     }
                 }
                 Some(Ok(Message::Binary(_))) => {
-                    return close(&mut socket, CloseCode::Unsupported, "messages are text").await;
+                    return close(&mut socket, CloseCode::Unsupported, "messages must be text, not binary").await;
                 }
                 // The library has prepared the response, which leaves with the next message or now.
                 Some(Ok(Message::Ping(_))) if socket.flush().await.is_ok() => {}
@@ -177,7 +177,9 @@ impl<'a> Requests<'a> {
             match request.request {
                 None => drop(self.abort_handles.remove(&id).map(|handle| handle.abort())),
                 Some(_) if self.abort_handles.contains_key(&id) => {
-                    return Err(format!("there are two requests with the number {id}"));
+                    return Err(format!(
+                        "two open requests have the number {id}: each must have its own"
+                    ));
                 }
                 Some(Err(error)) => self.add(id, refused(id, error)),
                 Some(Ok(request)) => {

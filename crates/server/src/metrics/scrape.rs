@@ -40,7 +40,11 @@ pub(crate) async fn scrape(app: &App, request: &Parts) -> Result<Response, Error
         // Labels contain the names of other keys.
         caller.may_touch_all()?;
     }
-    let text = app.metrics.text(app).await.map_err(|_| Error::bug("metrics are no text"))?;
+    let text = app
+        .metrics
+        .text(app)
+        .await
+        .map_err(|_| Error::bug("the metrics cannot be encoded as text"))?;
     let (text, kind) = match prometheus_text::is_wanted(&request.headers) {
         true => (prometheus_text::convert(&text), prometheus_text::CONTENT_TYPE),
         false => (text, CONTENT_TYPE),

@@ -76,7 +76,8 @@ impl Call {
             let (limit, max) = ("log_backlog", logging::ACTION_BACKLOG_MAX as u64);
             self.app.metrics.limit_hit(limit, max);
             let mut error = error::overloaded(limit, max);
-            let detail = "the action cannot be logged: nothing reads the server's standard error";
+            let detail = "the action was not executed, because it cannot be logged: nothing reads the server's \
+                standard error";
             error.detail = Some(detail.to_owned());
             return Err(error);
         }
@@ -129,7 +130,11 @@ impl Call {
     ) -> Result<Option<SessionHandle>, Error> {
         let Some(text) = header(&self.parts.headers, TENURE_SESSION)? else { return Ok(field) };
         let handle: SessionHandle = text.parse().map_err(|_| {
-            Error::field(TENURE_SESSION, BadReason::Syntax, "this is not a session's handle")
+            Error::field(
+                TENURE_SESSION,
+                BadReason::Syntax,
+                "the `tenure-session` header must be a session ID with its secret, `s-….secret`",
+            )
         })?;
         match field {
             Some(field) if field != handle => Err(Error::exclusive("session", TENURE_SESSION)),
@@ -139,15 +144,26 @@ impl Call {
 
     /// The token that the client knows its grant by. It is in a header, which earlier servers ignore.
     pub(super) fn token(&self) -> Result<Option<Token>, Error> {
-        let invalid = |_| Error::field(TENURE_TOKEN, BadReason::Syntax, "this is not a token");
+        let invalid = |_| {
+            Error::field(
+                TENURE_TOKEN,
+                BadReason::Syntax,
+                "the `tenure-token` header must be a fencing token, which is a whole number",
+            )
+        };
         let text = header(&self.parts.headers, TENURE_TOKEN)?;
         text.map(|text| text.parse().map(Token::new).map_err(invalid)).transpose()
     }
 
     /// Whether the entries for each lock count as a request of their own. It is in a header, which earlier servers ignore.
     pub(super) fn has_independent_entries(&self) -> Result<bool, Error> {
-        let invalid =
-            |_| Error::field(TENURE_INDEPENDENT, BadReason::Syntax, "it is `true` or `false`");
+        let invalid = |_| {
+            Error::field(
+                TENURE_INDEPENDENT,
+                BadReason::Syntax,
+                "the `tenure-independent` header must be `true` or `false`",
+            )
+        };
         let text = header(&self.parts.headers, TENURE_INDEPENDENT)?;
         text.map_or(Ok(false), |text| text.parse().map_err(invalid))
     }
@@ -160,7 +176,12 @@ impl Call {
             None => Some(text),
         };
         let bare = bare.ok_or_else(|| {
-            Error::field(IDEMPOTENCY_KEY, BadReason::Syntax, "the quotation marks do not match")
+            Error::field(
+                IDEMPOTENCY_KEY,
+                BadReason::Syntax,
+                "the `idempotency-key` header has an unmatched \
+                quotation mark, or a backslash within quotes",
+            )
         })?;
         let id = RequestId::new(bare).map_err(|why| Error::text(IDEMPOTENCY_KEY, &why))?;
         match field {
@@ -188,8 +209,14 @@ pub(super) fn header<'a>(
     let mut values = headers.get_all(name).iter();
     let Some(value) = values.next() else { return Ok(None) };
     if values.next().is_some() {
-        return Err(Error::field(name, BadReason::Duplicate, "the header is there twice"));
+        return Err(Error::field(
+            name,
+            BadReason::Duplicate,
+            format!("the `{name}` header must be sent only once"),
+        ));
     }
     let text = std::str::from_utf8(value.as_bytes());
-    text.map(Some).map_err(|_| Error::field(name, BadReason::Encoding, "it is not UTF-8"))
+    text.map(Some).map_err(|_| {
+        Error::field(name, BadReason::Encoding, format!("the `{name}` header must be UTF-8"))
+    })
 }

@@ -68,7 +68,8 @@ async fn read(call: Call, query: ChangesQuery) -> Result<Response, Error> {
         return poll(&call, changes, from, &source, hold).await;
     }
     if hold.is_some() {
-        let detail = "`hold` is for the long poll: send `Accept: application/json`";
+        let detail =
+            "`hold` applies only to a long poll: leave it out, or send `Accept: application/json`";
         return Err(Error::field("hold", BadReason::Unknown, detail));
     }
     stream::response(call.app, caller, changes, from, source)
@@ -80,7 +81,7 @@ fn filter(query: &ChangesQuery, caller: &Identity) -> Result<ChangeFilter, Error
     let default = if of_rows { "row" } else { "lock,row,resource" };
     let kinds: Vec<&str> = query.kind.as_deref().unwrap_or(default).split(',').collect();
     if !kinds.iter().all(|kind| matches!(*kind, "lock" | "row" | "resource")) {
-        let detail = "`kind` is `lock`, `row`, `resource`, or several with commas";
+        let detail = "`kind` must be `lock`, `row`, `resource`, or several of them with commas";
         return Err(Error::field("kind", BadReason::Range, detail));
     }
     if of_rows && !kinds.contains(&"row") {

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use axum::response::Response;
 use tenure_api::{
-    AddMemberRequest, BadReason, Cluster, ClusterStatus, Member, MemberVersion, Problem, Seconds,
-    TransferRequest,
+    AddMemberRequest, BadReason, Cluster, ClusterStatus, Code, Member, MemberVersion, Problem,
+    Seconds, TransferRequest,
 };
-use tenure_core::{Role, SubmitError, Unready};
+use tenure_core::{Role, Unready};
 use tenure_log::{ChangeError, ClusterChange, Log, Report};
 use tokio::time::timeout;
 
@@ -141,10 +141,10 @@ async fn change(
     };
     tracing::warn!(event = "cluster_change_asked", ?change, by);
     log.change_cluster(change).await.map_err(|error| match error {
-        ChangeError::NoMember(_) => Error::not_found("member"),
+        ChangeError::NoMember(_) => Error::with_detail(Code::NotFound, error.to_string()),
         ChangeError::Refused(why) => Error::field(field, BadReason::Range, why),
         ChangeError::NoLeader => Error::unavailable(Unready::NoQuorum),
-        ChangeError::Unknown => SubmitError::Unknown.into(),
+        ChangeError::Unknown => Error::with_detail(Code::Unknown, error.to_string()),
     })?;
     call.ok(&members(call).await?)
 }

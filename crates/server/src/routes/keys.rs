@@ -38,15 +38,19 @@ pub(super) async fn make(mut call: Call) -> Result<Response, Error> {
     let request: KeyRequest = call.read().await?;
     governs(&caller, &request.prefixes)?;
     if request.roles.is_empty() {
-        return Err(Error::field("roles", BadReason::Range, "a key has at least one role"));
+        return Err(Error::field(
+            "roles",
+            BadReason::Range,
+            "`roles` must have at least one of read, lock, write and operator",
+        ));
     }
     let name = request.name.clone();
     if !is_path_segment(&name) {
-        let detail = "a key's name has no `/` in it and is not `.` or `..`";
+        let detail = "the `name` of a key must not contain `/`, or be `.` or `..`";
         return Err(Error::field("name", BadReason::Syntax, detail));
     }
     if call.app.keys.is_fixed(&name) || find(&call, &name).await?.is_some() {
-        let detail = "there is such a key already";
+        let detail = format!("an API key named {name} exists already: choose another name");
         return Err(Error::with_detail(Code::Exists, detail));
     }
     let secret = secret()?;
@@ -61,12 +65,16 @@ fn record(caller: &Identity, request: KeyRequest, secret: &str) -> Result<KeyRec
     let mut roles: Vec<Role> = request.roles.into_iter().map(Role::from).collect();
     roles.sort();
     if roles.windows(2).any(|pair| pair[0] == pair[1]) {
-        return Err(Error::field("roles", BadReason::Duplicate, "a role is there twice"));
+        return Err(Error::field(
+            "roles",
+            BadReason::Duplicate,
+            "`roles` must name each role only once",
+        ));
     }
     let ttl_max = ttl("max_ttl", request.max_ttl)?;
     let expires_in = ttl("expires", request.expires)?;
     if request.requests_per_second == Some(0) {
-        let detail = "`requests_per_second` is at least 1";
+        let detail = "`requests_per_second` must be at least 1";
         return Err(Error::field("requests_per_second", BadReason::Range, detail));
     }
     Ok(KeyRecord {
@@ -147,7 +155,9 @@ async fn governed(call: &Call, caller: &Identity) -> Result<KeyRecord, Error> {
     let name = KeyName::new(call.name(0, "name")?).map_err(|why| Error::text("name", &why))?;
     let Some(key) = find(call, &name).await? else {
         governs(caller, &[])?;
-        return Err(Error::not_found("key made at run time"));
+        return Err(Error::not_found(
+            "key among those from `tenure keys add`; a key from the server's configuration must be changed there",
+        ));
     };
     governs(caller, &key.prefixes)?;
     Ok(key)

@@ -198,6 +198,6 @@ pub(super) async fn list(call: Call) -> Result<Response, Error> {
 /// An error for the first field that is given although the path names the lock.
 fn reject_beside_path(fields: &[(&str, bool)]) -> Result<(), Error> {
     let Some((field, _)) = fields.iter().find(|(_, is_given)| *is_given) else { return Ok(()) };
-    let detail = format!("the lock's name is in the path, so there is no `{field}`");
+    let detail = format!("`{field}` must be left out, because the lock's name is in the URL");
     Err(Error::field(field, BadReason::Unknown, detail))
 }

@@ -81,7 +81,8 @@ pub(super) async fn listen(call: Call) -> Result<Response, Error> {
 fn check_topic(topic: &Topic, caller: &Identity) -> Result<(), Error> {
     caller.must_cover(topic)?;
     if topic.as_str().starts_with(INTERNAL_TOPIC_PREFIX) {
-        let detail = format!("topics that begin with `{INTERNAL_TOPIC_PREFIX}` are reserved");
+        let detail =
+            format!("`topic` must not begin with `{INTERNAL_TOPIC_PREFIX}`, which is reserved");
         return Err(Error::field("topic", BadReason::Range, detail));
     }
     Ok(())

@@ -223,7 +223,7 @@ impl EventSource for SessionEvents {
 
 fn session_id(call: &Call) -> Result<SessionId, Error> {
     call.name(0, "id")?.parse().map_err(|_| {
-        let detail = "a session's id is `s-` and letters or digits";
+        let detail = "the session ID in the URL must be `s-` followed by letters or digits, without the secret";
         Error::field("id", BadReason::Syntax, detail)
     })
 }
@@ -238,6 +238,6 @@ fn own_session(
     if session.id == id {
         return Ok(session);
     }
-    let detail = "the handle is of another session than the path";
+    let detail = "the session secret belongs to another session than the ID in the URL";
     Err(Error::field("session", BadReason::Range, detail))
 }

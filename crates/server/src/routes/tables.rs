@@ -160,7 +160,7 @@ pub(super) async fn put(mut call: Call) -> Result<Response, Error> {
     let session = match query.bound {
         Some(true) => Some(call.session(None)?.ok_or_else(|| Error::missing(TENURE_SESSION))?),
         Some(false) => {
-            let detail = "a row stays bound to its session: delete it and create it again";
+            let detail = "`bound` cannot be false: to detach a row from its session, delete it and create it again";
             return Err(Error::field("bound", BadReason::Range, detail));
         }
         None => None,
@@ -230,7 +230,8 @@ fn reject_condition(headers: &HeaderMap) -> Result<(), Error> {
     match [IF_MATCH, IF_NONE_MATCH].into_iter().find(|name| headers.contains_key(*name)) {
         None => Ok(()),
         Some(name) => {
-            let detail = "a table has no revision; for a row percent-encode the slashes in its key";
+            let detail = "a request to delete a table must have no condition; to delete a row, percent-encode the \
+                slashes in its key";
             Err(Error::field(name, BadReason::Unknown, detail))
         }
     }
@@ -243,7 +244,8 @@ pub(super) fn condition(headers: &HeaderMap) -> Result<Condition, Error> {
         (Some(_), Some(_)) => Err(Error::exclusive(IF_MATCH, IF_NONE_MATCH)),
         (None, Some("*")) => Ok(Condition::Absent),
         (None, Some(_)) => {
-            let detail = "a write has `If-None-Match: *`, which creates, or `If-Match`";
+            let detail = "`if-none-match` must be `*` in a write, which then creates; to require a revision, send \
+                `If-Match`";
             Err(Error::field(IF_NONE_MATCH, BadReason::Range, detail))
         }
         (Some("*"), None) => Ok(Condition::Present),
@@ -258,7 +260,7 @@ fn revision(field: &str, tag: &str) -> Result<Revision, Error> {
     number.and_then(|digits| digits.parse().ok()).map(Revision).ok_or_else(|| {
         let detail = match tag.starts_with("W/") {
             true => "the tag is weak, because a proxy has compressed the response: remove `W/`",
-            false => "it is one revision in quotation marks, such as \"17\"",
+            false => "the condition must be one revision in quotation marks, such as \"17\"",
         };
         Error::field(field, BadReason::Syntax, detail)
     })

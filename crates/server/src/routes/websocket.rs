@@ -42,7 +42,8 @@ pub(super) async fn open_websocket(mut call: Call) -> Result<Response, Error> {
     let authorization = headers.get(header::AUTHORIZATION).cloned();
     let connection = call.parts.extensions.remove::<OnUpgrade>();
     let Some((mut response, connection)) = response.zip(connection) else {
-        let detail = "this route opens a WebSocket, version 13, over HTTP/1.1 (a proxy may have removed the upgrade)";
+        let detail = "this route needs an upgrade to a WebSocket, version 13, over HTTP/1.1 (a proxy may have \
+            removed the upgrade)";
         return Err(Error::field("upgrade", BadReason::Missing, detail));
     };
     response.extensions_mut().insert(Upgrade { connection, authorization });
@@ -62,7 +63,7 @@ fn reject_other_origin(headers: &HeaderMap, allowed: &[String]) -> Result<(), Er
     if is_listed || headers.contains_key(header::AUTHORIZATION) {
         return Ok(());
     }
-    let detail = "`cors_origins` does not list this origin";
+    let detail = "this origin may not open a WebSocket: add it to `cors_origins` in the server's configuration";
     Err(Error::field("origin", BadReason::Range, detail))
 }
 

@@ -83,9 +83,9 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
 }
 
 fn no_key() -> ConfigError {
-    let why = "servers over a database and nodes of a cluster make no key of their own: give all of them \
-               the same one by --api-key-file, TENURE_API_KEY or [[keys]] (that of a node that has served alone is the \
-               file api-key in its data directory; else `openssl rand -hex 24` prints a good one)";
+    let why = "is missing: the nodes of a cluster, or servers that share a database, make no key of their own. Give \
+        all of them the same one with --api-key-file, TENURE_API_KEY or [[keys]]. A node that has served alone has \
+        its key in the file api-key of its data directory; otherwise `openssl rand -hex 24` prints a good one";
     ConfigError::Value { what: "api-key".to_owned(), why: why.to_owned() }
 }
 

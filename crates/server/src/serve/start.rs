@@ -205,12 +205,22 @@ impl Service {
                     peers.replace_secrets(cluster);
                 }
                 if let Some(Err(why)) = log.map(|log| log.set_level(&config.log.level)) {
-                    tracing::warn!(event = "reload_refused", what = "log.level", error = why);
+                    tracing::warn!(
+                        event = "reload_refused",
+                        what = "log.level",
+                        error = why,
+                        "cannot reload, so the previous settings stay in use: correct the error, and send SIGHUP"
+                    );
                 }
                 tracing::info!(event = "reloaded");
             }
             Err(error) => {
-                tracing::warn!(event = "reload_refused", what = "configuration", error = %error);
+                tracing::warn!(
+                    event = "reload_refused",
+                    what = "configuration",
+                    error = %error,
+                    "cannot reload, so the previous settings stay in use: correct the error, and send SIGHUP"
+                );
             }
         }
     }
@@ -424,7 +434,11 @@ async fn open_log(
     options.observer = Some(observer);
     let log = Log::open(options).await?;
     if config.format_version.is_some_and(|limit| limit < log.format_version()) {
-        tracing::warn!(event = "format_version_ignored", version = log.format_version().get());
+        tracing::warn!(
+            event = "format_version_ignored",
+            version = log.format_version().get(),
+            "the data already has this higher version, and --format-version cannot lower it"
+        );
     }
     Ok(log)
 }

@@ -81,7 +81,8 @@ pub(super) fn new_data_warning(config: &Config) -> Option<String> {
     (config.store.is_none() && config.is_data_relative && !config.exit_with_stdin).then(|| {
         format!(
             "starting with no locks in {}, which depends on the working directory; to keep the locks and tokens of \
-             an earlier start, set --data or TENURE_DATA to the full path of its data",
+             an earlier start, set --data or TENURE_DATA to the full path of its data; if that data is lost, set \
+             --epoch so that tokens do not repeat",
             config.data.display()
         )
     })

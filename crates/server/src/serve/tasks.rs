@@ -115,7 +115,12 @@ pub(super) fn reload_certificates(tls: &Tls) {
             log_warnings(tls);
         }
         Err(error) => {
-            tracing::warn!(event = "reload_refused", what = "certificates", error = %error);
+            tracing::warn!(
+                event = "reload_refused",
+                what = "certificates",
+                error = %error,
+                "cannot reload, so the previous settings stay in use: correct the error, and send SIGHUP"
+            );
         }
     }
 }

@@ -53,7 +53,9 @@ pub(super) async fn shake_hands(
                 Request::Ready { socket } if [&b"SUB"[..], b"XSUB"].contains(&&socket[..]) => {
                     return Ok(());
                 }
-                Request::Ready { .. } => return Err(violation("the socket is no SUB socket")),
+                Request::Ready { .. } => {
+                    return Err(violation("the client must use a ZeroMQ SUB socket"));
+                }
                 _ => {}
             }
         }

@@ -35,7 +35,7 @@ struct OutboxState {
 
 /// The subscriber has too many topics.
 #[derive(Debug, thiserror::Error)]
-#[error("more than {TOPICS_MAX} topics")]
+#[error("the subscriber has more than {TOPICS_MAX} topics, which is the limit")]
 pub(super) struct TooManyTopics;
 
 impl Outbox {

@@ -25,10 +25,10 @@ pub(super) fn greeting() -> [u8; GREETING_BYTES] {
 /// Checks the greeting of a subscriber. Later versions accept ours.
 pub(super) fn check_greeting(greeting: &[u8; GREETING_BYTES]) -> io::Result<()> {
     if greeting[0] != 0xff || greeting[9] != 0x7f {
-        return Err(violation("this is not ZeroMQ"));
+        return Err(violation("the client does not speak ZeroMQ"));
     }
     if greeting[10] < 3 {
-        return Err(violation("the version of ZeroMQ is older than 4"));
+        return Err(violation("the subscriber must use ZeroMQ 4 or newer"));
     }
     match greeting[12..32].strip_prefix(MECHANISM) {
         Some(rest) if rest.iter().all(|byte| *byte == 0) => Ok(()),
@@ -160,8 +160,8 @@ mod tests {
             check_greeting(&greeting).map_err(|error| error.to_string())
         };
         assert_eq!(changed(11, 1), Ok(()), "a later version");
-        assert!(changed(0, b'G').unwrap_err().contains("not ZeroMQ"));
-        assert!(changed(10, 1).unwrap_err().contains("older than 4"));
+        assert!(changed(0, b'G').unwrap_err().contains("not speak ZeroMQ"));
+        assert!(changed(10, 1).unwrap_err().contains("4 or newer"));
         assert!(changed(12, b'P').unwrap_err().contains("encryption"));
         assert!(changed(16, b'S').unwrap_err().contains("encryption"));
     }

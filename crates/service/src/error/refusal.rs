@@ -137,7 +137,7 @@ fn ended_text(ended: Ended) -> &'static str {
     match ended {
         Ended::Released => " (its lock was released)",
         Ended::Cancelled => " (it was cancelled)",
-        Ended::TimedOut => " (its wait passed)",
+        Ended::TimedOut => " (its wait timed out)",
         Ended::Expired => " (its lock expired)",
         Ended::SessionEnded => " (its session ended)",
         Ended::Broken => " (an operator broke its lock)",
@@ -152,7 +152,10 @@ fn holder_text(by: &HeldBy) -> String {
     match by.holders.first() {
         Some(Holder { note: Some(note), .. }) => format!("{name} is held by {note}"),
         Some(holder) => format!("{name} is held by {}", holder.owner),
-        None if !by.opens_in.is_zero() => format!("{name} opens in {} s", Seconds(by.opens_in)),
+        None if !by.opens_in.is_zero() => format!(
+            "{name} is unavailable for another {} s, because of a delay after its last holder",
+            Seconds(by.opens_in)
+        ),
         None if by.queue_length > 0 => format!("others wait for {name}"),
         None => format!("nobody holds {name}"),
     }

@@ -53,7 +53,7 @@ impl Error {
         let owner = owned.detail.unwrap_or_default();
         let mut error = match left {
             Duration::ZERO => {
-                Self::with_detail(Code::TimedOut, format!("the wait passed: {owner}"))
+                Self::with_detail(Code::TimedOut, format!("the wait timed out: {owner}"))
             }
             _ => Self::with_detail(
                 Code::Waiting,

@@ -227,7 +227,11 @@ impl IncidentRecorder {
             service.runtime.sleep(long_timer(MINUTE)).await;
             let count = std::mem::take(&mut self.intake.lock().dropped);
             if count > 0 {
-                tracing::warn!(event = "incidents_dropped", count);
+                tracing::warn!(
+                    event = "incidents_dropped",
+                    count,
+                    "these incidents could not be stored, and are missing from `tenure incidents`"
+                );
             }
             if self.has_stored.swap(false, Ordering::Relaxed) || minute == 0 {
                 // The backend reports its outage, and a later minute deletes the rest.

@@ -20,12 +20,14 @@ pub(super) fn parse(expression: &str) -> Result<Cron, String> {
     if expression.len() > EXPRESSION_BYTES_MAX
         || !expression.bytes().all(|byte| matches!(byte, b' '..=b'~'))
     {
-        return Err(format!("it may have {EXPRESSION_BYTES_MAX} ASCII characters at most"));
+        return Err(format!(
+            "it must have only ASCII characters, and at most {EXPRESSION_BYTES_MAX}"
+        ));
     }
     let fields: Vec<&str> = expression.split(' ').collect();
     match fields[..] {
         [name] if name.starts_with('@') => parser(false).parse(name).map_err(|_| {
-            "the names are @hourly, @daily, @midnight, @weekly, @monthly and @yearly".into()
+            "a name must be @hourly, @daily, @midnight, @weekly, @monthly or @yearly".into()
         }),
         [first, ..] if first.contains("tz=") => Err("give the zone in `time_zone`".into()),
         [_, _, day, _, weekday] | [_, _, _, day, _, weekday] => {

@@ -84,6 +84,10 @@ fn start_request(request: &WaitForJobRequest, calendar: &Calendar) -> StartJobRe
 
 fn read_cursor(text: &str) -> Result<WallTime, Error> {
     text.parse().map(WallTime).map_err(|_| {
-        Error::field("after", BadReason::Syntax, "use the `cursor` of the previous response")
+        Error::field(
+            "after",
+            BadReason::Syntax,
+            "`after` must be the `cursor` of the previous response",
+        )
     })
 }

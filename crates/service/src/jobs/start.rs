@@ -48,7 +48,8 @@ pub(crate) fn read_start(
         read_schedule(request.every, &request.schedule, &request.time_zone, ttl_max, now)?;
     let retries = request.retries.unwrap_or(0);
     if retries > limits::JOB_RETRIES_MAX {
-        let detail = format!("`retries` is a number from 0 to {}", limits::JOB_RETRIES_MAX);
+        let detail =
+            format!("`retries` must be from 0 to {}, not {retries}", limits::JOB_RETRIES_MAX);
         return Err(Error::field("retries", BadReason::Range, detail));
     }
     let continuation = Continuation::of(request)?;

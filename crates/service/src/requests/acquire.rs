@@ -117,7 +117,7 @@ fn wants_of_list(
         identity.must_cover(&lock.name)?;
     }
     if locks.is_empty() || locks.len() > limits::LOCKS_IN_REQUEST_MAX {
-        let detail = format!("`locks` has 1 to {} entries", limits::LOCKS_IN_REQUEST_MAX);
+        let detail = format!("`locks` must name 1 to {} locks", limits::LOCKS_IN_REQUEST_MAX);
         return Err(Error::field("locks", BadReason::Range, detail));
     }
     let of_one_lock = [
@@ -156,7 +156,7 @@ fn claim(
     let permits = permits(&field("permits"), size)?;
     let claim = Weight::new(weight.unwrap_or(1)).and_then(|weight| Claim::permits(permits, weight));
     claim.ok_or_else(|| {
-        let detail = format!("`weight` is a number from 1 to the permits, {}", permits.get());
+        let detail = format!("`weight` must be from 1 to {}, the number of permits", permits.get());
         Error::field(&field("weight"), BadReason::Range, detail)
     })
 }

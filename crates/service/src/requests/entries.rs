@@ -27,7 +27,7 @@ pub(super) fn check_count(entries: usize) -> Result<(), Error> {
     if (1..=ENTRIES_MAX).contains(&entries) {
         return Ok(());
     }
-    let detail = format!("`requests` has 1 to {ENTRIES_MAX} entries");
+    let detail = format!("`requests` must have 1 to {ENTRIES_MAX} entries, not {entries}");
     Err(Error::field("requests", BadReason::Range, detail))
 }
 

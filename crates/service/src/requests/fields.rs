@@ -25,7 +25,10 @@ pub fn duration_within(
     let Some(given) = given.map(Seconds::get) else { return Ok(None) };
     if given < min || given > max {
         let (min, max) = (Seconds(min), Seconds(max));
-        let detail = format!("`{field}` is a duration from {min} s to {max} s");
+        let detail = format!(
+            "`{field}` must be a duration from {min} s to {max} s, not {} s",
+            Seconds(given)
+        );
         let mut error = Error::field(field, BadReason::Range, detail);
         if given > max.get() {
             (error.limit, error.max) =
@@ -77,7 +80,7 @@ pub(super) fn life(
 /// A semaphore's size.
 pub(super) fn permits(field: &str, number: u32) -> Result<Permits, Error> {
     Permits::new(number).ok_or_else(|| {
-        let detail = format!("`permits` is a number from 1 to {}", limits::PERMITS_MAX);
+        let detail = format!("`permits` must be from 1 to {}, not {number}", limits::PERMITS_MAX);
         Error::field(field, BadReason::Range, detail)
     })
 }
@@ -86,7 +89,7 @@ pub(super) fn permits(field: &str, number: u32) -> Result<Permits, Error> {
 pub(crate) fn page_limit(given: Option<usize>) -> Result<usize, Error> {
     let limit = given.unwrap_or(PAGE_LIMIT_DEFAULT);
     if limit == 0 || limit > limits::PAGE_MAX {
-        let detail = format!("`limit` is a number from 1 to {}", limits::PAGE_MAX);
+        let detail = format!("`limit` must be from 1 to {}, not {limit}", limits::PAGE_MAX);
         return Err(Error::field("limit", BadReason::Range, detail));
     }
     Ok(limit)

@@ -447,7 +447,7 @@ fn check_leases(
         return Err(Error::exclusive("session", "leases"));
     }
     if leases.len() > limits::LOCKS_IN_REQUEST_MAX {
-        let detail = format!("`leases` has 1 to {} entries", limits::LOCKS_IN_REQUEST_MAX);
+        let detail = format!("`leases` must have 1 to {} entries", limits::LOCKS_IN_REQUEST_MAX);
         return Err(Error::field("leases", BadReason::Range, detail));
     }
     Ok(())

@@ -231,7 +231,7 @@ fn reported_end(request: &FinishJobRequest) -> Result<Option<RunEnd>, Error> {
         _ => Err(Error::field(
             "outcome",
             BadReason::Range,
-            "`outcome` is finished, failed, stopped or not_begun",
+            "`outcome` must be finished, failed, stopped or not_begun",
         )),
     }
 }
@@ -242,7 +242,7 @@ fn read_states(list: &str) -> Result<Vec<JobStateName>, Error> {
         return Err(Error::field(
             "state",
             BadReason::Range,
-            "`state` is a list of ok, running, failed, overdue and hung",
+            "`state` must be ok, running, failed, overdue, hung, or several of them with commas",
         ));
     }
     Ok(states)

@@ -240,7 +240,7 @@ impl Service {
             let prefix = query.prefix.as_ref().map_or("", |prefix| prefix.as_str());
             let prefixes = visible_prefixes_in(identity, &format!("{kind}/"), prefix)?;
             let no_status = || {
-                let detail = "`status` is BUILD, ACTIVE, UPDATING, DELETING or ERROR";
+                let detail = "`status` must be BUILD, ACTIVE, UPDATING, DELETING or ERROR";
                 Error::field("status", BadReason::Range, detail)
             };
             let status = query.status.map(|name| StatusName::status(name).ok_or_else(no_status));

@@ -98,7 +98,7 @@ impl Service {
             Error::field(
                 "after",
                 BadReason::Syntax,
-                "use the `cursor` of the session or of its last wait",
+                "`after` must be the `cursor` of the session or of its last wait",
             )
         })?;
         Ok((session.id, after))

@@ -24,23 +24,31 @@ pub(super) fn resolve(
     if peers.is_empty() {
         return match listen {
             None => Ok(None),
-            Some(_) => Err(value("peers", "is missing beside peer_listen: 1=HOST:PORT,2=…")),
+            Some(_) => {
+                Err(value("peers", "is missing: --peer-listen also needs --peers 1=HOST:PORT,2=…"))
+            }
         };
     }
     let node = flags.node_id.or(file.node_id);
-    let node = node.ok_or_else(|| value("node_id", "is missing: which of the peers is this?"))?;
+    let node = node.ok_or_else(|| {
+        value("node_id", "is missing: set --node-id to the number of this node in --peers")
+    })?;
     if !peers.contains_key(&node) && !tenure_log::has_log(data) {
         let why = format!(
-            "node {node} itself is missing among them, and it has no data that would tell who the members are: \
-             add {node}=HOST:PORT"
+            "node {node} itself is missing, and a new node must be in its own --peers: add {node}=HOST:PORT"
         );
         return Err(value("peers", why));
     }
     let listen = listen.ok_or_else(|| {
-        value("peer_listen", "is missing: where do the other nodes reach this one?")
+        value("peer_listen", "is missing: set --peer-listen to the address for the other nodes, such as 10.0.0.5:7521")
     })?;
     let listen: SocketAddr = listen.parse().map_err(|_| {
-        value("peer_listen", format!("`{listen}` is not an address such as 10.0.0.5:7521"))
+        value(
+            "peer_listen",
+            format!(
+                "`{listen}` is not an address: use an IP address and a port, such as 10.0.0.5:7521"
+            ),
+        )
     })?;
     let source = flags.peer_secret.clone().or(file.peer_secret_file.clone().map(ApiKey::File));
     let secret_file = match &source {
@@ -83,7 +91,10 @@ fn peers(
             return Err(value("peers", why));
         };
         if peers.insert(number, address).is_some() {
-            return Err(value("peers", format!("node {number} is repeated")));
+            return Err(value(
+                "peers",
+                format!("node {number} is repeated: give each node its own number"),
+            ));
         }
     }
     Ok(peers)
@@ -95,7 +106,12 @@ fn secret(setting: &'static str, source: Option<ApiKey>) -> Result<PeerSecret, C
         Some(ApiKey::File(path)) => {
             read_first_line(&path).map_err(|error| ConfigError::Unreadable { path, error })?
         }
-        None => return Err(value(setting, advice("is missing"))),
+        None => {
+            return Err(value(
+                setting,
+                advice("is missing (--peer-secret-file or TENURE_PEER_SECRET)"),
+            ));
+        }
     };
     if text.chars().count() < SECRET_CHARS_MIN {
         return Err(value(setting, advice("has a secret that can be guessed")));
@@ -104,7 +120,10 @@ fn secret(setting: &'static str, source: Option<ApiKey>) -> Result<PeerSecret, C
 }
 
 fn advice(what: &str) -> String {
-    format!("{what}: all nodes have the same one, and `openssl rand -hex 32` prints a good one")
+    format!(
+        "{what}: give all nodes the same secret of at least {SECRET_CHARS_MIN} characters; `openssl rand -hex 32` \
+         prints a good one"
+    )
 }
 
 #[cfg(test)]

@@ -17,20 +17,27 @@ pub(super) fn keys(written: &[file::KeySection]) -> Result<Vec<KeyConfig>, Confi
 pub(super) fn check_distinct(keys: &[KeyConfig]) -> Result<(), ConfigError> {
     let mut names = HashSet::new();
     if let Some(twice) = keys.iter().find(|key| !names.insert(&key.name)) {
-        return Err(value(format!("keys.{}", twice.name), "this name is used twice"));
+        return Err(value(
+            format!("keys.{}", twice.name),
+            "this name is used twice: give each key its own",
+        ));
     }
     let mut certificates = HashSet::new();
     if let Some(twice) = keys
         .iter()
         .find(|key| key.certificate.as_ref().is_some_and(|name| !certificates.insert(name)))
     {
-        return Err(value(format!("keys.{}", twice.name), "another key has the same certificate"));
+        return Err(value(
+            format!("keys.{}", twice.name),
+            "another key has the same certificate: give each key its own",
+        ));
     }
     let mut secrets = HashSet::new();
     match keys.iter().find(|key| key.sha256.is_some_and(|hash| !secrets.insert(hash))) {
-        Some(twice) => {
-            Err(value(format!("keys.{}", twice.name), "another key has the same sha256"))
-        }
+        Some(twice) => Err(value(
+            format!("keys.{}", twice.name),
+            "another key has the same sha256: give each key its own secret",
+        )),
         None => Ok(()),
     }
 }
@@ -39,17 +46,20 @@ fn key(written: &file::KeySection) -> Result<KeyConfig, ConfigError> {
     let what = format!("keys.{}", written.name);
     let name = KeyName::new(&written.name).map_err(|bad| value(&what, bad.to_string()))?;
     if !is_path_segment(&name) {
-        return Err(value(&what, "a name has no `/` in it and is not `.` or `..`"));
+        return Err(value(&what, "the name must not contain `/`, or be `.` or `..`"));
     }
     if written.max_ttl.is_some_and(|span| span.0 < limits::TTL_MIN) {
-        return Err(value(&what, "max_ttl is at least 100ms"));
+        return Err(value(&what, "max_ttl must be at least 100ms"));
     }
     if written.requests_per_second == Some(0) {
-        return Err(value(&what, "requests_per_second is at least 1"));
+        return Err(value(&what, "requests_per_second must be at least 1"));
     }
     let sha256 = match &written.sha256 {
         Some(text) => Some(hash(text).ok_or_else(|| {
-            value(&what, "sha256 is 64 hexadecimal digits; `printf %s KEY | sha256sum` prints them")
+            value(
+                &what,
+                "sha256 must be 64 hexadecimal digits; `printf %s KEY | sha256sum` prints them",
+            )
         })?),
         None => None,
     };
@@ -60,10 +70,10 @@ fn key(written: &file::KeySection) -> Result<KeyConfig, ConfigError> {
     });
     let roles = roles.collect::<Result<Vec<_>, _>>()?;
     if roles.is_empty() {
-        return Err(value(&what, "roles: at least one is needed"));
+        return Err(value(&what, "roles must have at least one of read, lock, write and operator"));
     }
     if roles.iter().collect::<HashSet<_>>().len() < roles.len() {
-        return Err(value(&what, "roles: one is repeated"));
+        return Err(value(&what, "roles must name each role only once"));
     }
     let prefixes = written.prefixes.iter().map(|text| {
         Prefix::new(text).map_err(|bad| value(&what, format!("prefix `{text}` {bad}")))
@@ -86,10 +96,10 @@ fn key(written: &file::KeySection) -> Result<KeyConfig, ConfigError> {
 }
 
 fn certificate(written: &file::KeySection) -> Result<Option<CertificateName>, &'static str> {
-    const FORMS: &str = "certificate is a URI (spiffe://example.org/ci) or a DNS name (ci.example.org), without `*`";
+    const FORMS: &str = "certificate must be a URI (spiffe://example.org/ci) or a DNS name (ci.example.org), without `*`";
     match (&written.certificate, &written.sha256) {
         (None, _) => Ok(None),
-        (Some(_), Some(_)) => Err("give either sha256 or certificate"),
+        (Some(_), Some(_)) => Err("give either sha256 or certificate, not both"),
         (Some(text), None) => CertificateName::parse(text).map(Some).ok_or(FORMS),
     }
 }

@@ -23,7 +23,7 @@ pub(super) fn resolve(
     if !config.listen.is_empty() && !cfg!(feature = "redis-port") {
         return Err(value(
             "redis.listen",
-            "this program was built without the feature `redis-port`",
+            "this program was built without the feature `redis-port`: use a build that has it, or remove --redis-listen",
         ));
     }
     if config.sentinel.is_some() && config.listen.is_empty() {

@@ -141,7 +141,7 @@ fn a_log_and_a_database_exclude_each_other() {
 fn format_version_must_be_known() {
     assert_eq!(load("[backend]\nformat_version = 4").unwrap().format_version.unwrap().get(), 4);
     for unknown in [0, 1000] {
-        assert!(complaint(&format!("[backend]\nformat_version = {unknown}")).contains("only 1 to"));
+        assert!(complaint(&format!("[backend]\nformat_version = {unknown}")).contains("from 1 to"));
     }
 }
 
@@ -277,14 +277,14 @@ fn one_text_can_stand_for_a_list() {
     let key = &config.keys[0];
     assert_eq!((key.roles.len(), key.prefixes.len()), (1, 1));
     assert_eq!(key.ttl_max, Some(Duration::from_secs(5400)));
-    assert!(complaint("[server]\nlisten = 7420").contains("`listen`: expected a text in quotes"));
+    assert!(complaint("[server]\nlisten = 7420").contains("`listen`: expected a string in quotes"));
 }
 
 #[test]
 fn an_invalid_or_repeated_certificate_name_is_rejected() {
     let key = |name, text| format!("[[keys]]\nname='{name}'\nroles='read'\ncertificate='{text}'\n");
     for text in ["", "*.example", "spiffe://a/*", "/etc/ci.pem", "DNS:ci", "CN=ci"] {
-        assert!(complaint(&key("a", text)).contains("certificate is a URI"), "{text}");
+        assert!(complaint(&key("a", text)).contains("certificate must be a URI"), "{text}");
     }
     assert!(complaint(&(key("a", "ci") + &key("b", "CI"))).contains("the same certificate"));
     assert!(complaint(&format!("{}sha256='{:064}'", key("a", "ci"), 0)).contains("either"));

@@ -17,7 +17,12 @@ pub(super) fn resolve(
         // The beginning of a name is one, too, except for an empty one.
         let name = table.strip_suffix('*').unwrap_or(table);
         if table != "*" && TableName::new(name).is_err() {
-            return Err(value("zmq.tables", format!("`{table}` is not the name of a table")));
+            return Err(value(
+                "zmq.tables",
+                format!(
+                    "`{table}` is not the name of a table: use only letters, digits, `.`, `_` and `-`"
+                ),
+            ));
         }
     }
     let Some(text) = file.bind.as_ref().filter(|text| !text.is_empty()) else { return Ok(None) };

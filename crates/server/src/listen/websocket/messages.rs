@@ -68,7 +68,7 @@ impl<'a, T: Deserialize<'a>> Visitor<'a> for BoundedList<T> {
         while let Some(item) = items.next_element()? {
             if list.len() == WEBSOCKET_REQUESTS_MAX {
                 return Err(de::Error::custom(format_args!(
-                    "it has more than {WEBSOCKET_REQUESTS_MAX}"
+                    "it has more than {WEBSOCKET_REQUESTS_MAX} requests"
                 )));
             }
             list.push(item);
@@ -104,7 +104,7 @@ pub(super) fn read_requests(
         })
     };
     let requests = read_list(message).and_then(|list| list.into_iter().map(read_one).collect());
-    requests.map_err(|error| format!("a message is a JSON list of requests: {error}"))
+    requests.map_err(|error| format!("a message must be a JSON list of requests: {error}"))
 }
 
 fn read_list<'a, T: Deserialize<'a>>(message: &'a [u8]) -> serde_json::Result<Vec<T>> {
@@ -120,9 +120,11 @@ fn request(
 ) -> Result<Request<Body>, Error> {
     let path = raw.path.as_deref().ok_or_else(|| Error::missing("path"))?;
     let uri = Uri::try_from(path).ok().filter(|_| path.starts_with('/'));
-    let uri = uri.ok_or_else(|| wrong("path", "it is not the encoded path of a URL"))?;
+    let uri =
+        uri.ok_or_else(|| wrong("path", "`path` must be the percent-encoded path of a URL"))?;
     let method = Method::from_bytes(raw.method.as_deref().unwrap_or("GET").as_bytes());
-    let method = method.map_err(|_| wrong("method", "it is not an HTTP method"))?;
+    let method =
+        method.map_err(|_| wrong("method", "`method` must be an HTTP method, such as POST"))?;
     if uri.path() == routes::BACKUP_PATH {
         let detail = "a backup is not text: request it without the WebSocket";
         return Err(Error::with_detail(Code::NotSupported, detail));
@@ -144,7 +146,9 @@ fn request(
     }
     for (name, value) in raw.headers.map(read_headers).transpose()?.unwrap_or_default() {
         let field = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
-        let (name, value) = field.ok_or_else(|| wrong("headers", "a field cannot be sent"))?;
+        let (name, value) = field.ok_or_else(|| {
+            wrong("headers", "`headers` has a name or value that HTTP does not allow")
+        })?;
         headers.insert(name, value);
     }
     Ok(request)
@@ -156,7 +160,7 @@ fn read_headers(json: &RawValue) -> Result<BTreeMap<String, String>, Error> {
         return Err(too_large());
     }
     let fields: BTreeMap<_, _> = serde_json::from_str(json.get())
-        .map_err(|_| wrong("headers", "it is not an object with a text for each field"))?;
+        .map_err(|_| wrong("headers", "`headers` must be an object whose values are strings"))?;
     if fields.len() > HEADERS_MAX { Err(too_large()) } else { Ok(fields) }
 }
 

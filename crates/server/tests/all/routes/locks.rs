@@ -287,7 +287,7 @@ async fn a_break_needs_the_token_or_any() {
     assert_eq!(stale.code(), (409, "held"));
     assert_eq!(stale.json["holders"][0]["token"], token);
     let said = format!(
-        "token {} is not a holder's: a is held by {}",
+        "no current holder has token {}: a is held by {}",
         token + 1,
         first["owner"].as_str().unwrap()
     );
@@ -310,7 +310,7 @@ async fn a_break_of_a_free_lock_is_rejected() {
         let body = json!({"token": 1, "reason": "r"});
         let refused = api.post(&format!("/v1/locks/{name}/break"), body).await;
         assert_eq!(refused.code(), (409, "held"));
-        let said = format!("token 1 is not a holder's: nobody holds {name}");
+        let said = format!("no current holder has token 1: nobody holds {name}");
         assert_eq!(refused.json["detail"], said);
     }
 }
@@ -417,7 +417,7 @@ async fn a_request_that_timed_out_needs_a_new_id() {
     let again = api.post("/v1/locks/a/acquire", ask).await;
     assert_eq!(again.code(), (409, "request_finished"));
     let detail = again.json["detail"].as_str().unwrap();
-    assert!(detail.contains("its wait passed") && detail.contains("new request_id"), "{detail}");
+    assert!(detail.contains("its wait timed out") && detail.contains("new request_id"), "{detail}");
 }
 
 #[tokio::test]

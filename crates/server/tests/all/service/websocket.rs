@@ -181,7 +181,7 @@ async fn a_wrong_key_and_a_wrong_message_are_rejected() {
     let mut socket = Socket::open(&server).await;
     socket.send(json!({"id": 1, "path": "/v1"})).await;
     let why = socket.close_reason().await;
-    assert!(why.starts_with("a message is a JSON list of requests"), "{why}");
+    assert!(why.starts_with("a message must be a JSON list of requests"), "{why}");
 }
 
 #[tokio::test]
