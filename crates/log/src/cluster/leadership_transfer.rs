@@ -11,9 +11,9 @@ use super::context::ClusterContext;
 use super::membership_change::READY_WAIT_MAX;
 use super::message::Request;
 use super::peer_connection::PeerConnection;
-use crate::raft::types::{ballot, log_id, vote};
+use crate::raft::types::{log_id, stored_vote, vote};
 use crate::runtime::{sleep, timeout};
-use crate::wal::record::{Ballot, EntryId};
+use crate::wal::record::{EntryId, StoredVote};
 
 /// How long a leader waits for a ready successor to take over. It accepts no commands meanwhile.
 const TAKE_OVER_MAX: Duration = Duration::from_secs(3);
@@ -55,7 +55,7 @@ impl ClusterContext {
         if self.membership.leading_term().is_none() {
             return;
         }
-        let from = Some(self.raft_metrics(|metrics| ballot(&metrics.vote)));
+        let from = Some(self.raft_metrics(|metrics| stored_vote(&metrics.vote)));
         // Whether the request arrived shows in what happens next.
         let _ = connection.call::<()>(&Request::TransferLeadership { from, last: None }).await;
         while [None, Some(self.membership.node)].contains(&self.membership.leadership().leader) {
@@ -64,8 +64,8 @@ impl ClusterContext {
     }
 
     /// Starts an election if this node still follows that leader.
-    pub(super) async fn take_over(&self, from: Option<Ballot>, last: Option<EntryId>) {
-        let from = from.unwrap_or_else(|| self.raft_metrics(|metrics| ballot(&metrics.vote)));
+    pub(super) async fn take_over(&self, from: Option<StoredVote>, last: Option<EntryId>) {
+        let from = from.unwrap_or_else(|| self.raft_metrics(|metrics| stored_vote(&metrics.vote)));
         if from.committed && from.node != self.membership.node && self.may_lead() {
             let request =
                 TransferLeaderRequest::new(vote(from), self.membership.node, last.map(log_id));

@@ -9,7 +9,7 @@ use tenure_core::{Command, Time};
 
 use super::change::ClusterChange;
 use crate::snapshot::Meta;
-use crate::wal::record::{Ballot, BatchId, Bytes, Entry, EntryId};
+use crate::wal::record::{BatchId, Bytes, Entry, EntryId, StoredVote};
 
 /// A request to another node. The comment of each variant names the type of its reply.
 #[derive(Debug, Serialize, Deserialize)]
@@ -19,12 +19,12 @@ pub(crate) enum Request<'a> {
     /// A candidate asks for a vote: [`VoteReply`].
     Vote {
         /// The candidate and its term.
-        vote: Ballot,
+        vote: StoredVote,
         /// The last entry of the candidate's log.
         last: Option<EntryId>,
         /// The leader that has chosen it as its successor. Earlier programs end the request before this, and ignore it.
         #[serde(deserialize_with = "default_if_missing")]
-        transfer_from: Option<Ballot>,
+        transfer_from: Option<StoredVote>,
     },
     /// A chunk of a snapshot: [`SnapshotReply`].
     InstallSnapshot(#[serde(borrow)] SnapshotChunk<'a>),
@@ -38,7 +38,7 @@ pub(crate) enum Request<'a> {
     TransferLeadership {
         /// The leader and its term.
         #[serde(deserialize_with = "default_if_missing")]
-        from: Option<Ballot>,
+        from: Option<StoredVote>,
         /// An entry that the successor must wait for.
         #[serde(deserialize_with = "default_if_missing")]
         last: Option<EntryId>,
@@ -90,7 +90,7 @@ pub(crate) struct PingReply {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct AppendRequest<'a> {
     /// The leader and its term.
-    pub(crate) vote: Ballot,
+    pub(crate) vote: StoredVote,
     /// The entry before the first one.
     pub(crate) before: Option<EntryId>,
     /// The last committed entry.
@@ -110,14 +110,14 @@ pub(crate) enum AppendReply {
     /// The receiver's log does not have the entry before the first one.
     Conflict,
     /// The receiver has voted in a later term.
-    HigherVote(Ballot),
+    HigherVote(StoredVote),
 }
 
 /// The reply to a candidate.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct VoteReply {
     /// The receiver's current vote.
-    pub(crate) vote: Ballot,
+    pub(crate) vote: StoredVote,
     /// Whether it is for this candidate.
     pub(crate) granted: bool,
     /// The last entry of the receiver's log.
@@ -128,7 +128,7 @@ pub(crate) struct VoteReply {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct SnapshotChunk<'a> {
     /// The leader and its term.
-    pub(crate) vote: Ballot,
+    pub(crate) vote: StoredVote,
     /// The metadata of the snapshot.
     pub(crate) meta: Meta,
     /// The offset of the chunk in bytes.
@@ -144,7 +144,7 @@ pub(crate) struct SnapshotChunk<'a> {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum SnapshotReply {
     /// The receiver's current vote. The chunk was stored unless it is of a later term.
-    Vote(Ballot),
+    Vote(StoredVote),
     /// The receiver expected another chunk. The sender has to start again.
     UnexpectedOffset,
 }

@@ -15,9 +15,9 @@ use crate::injected_bug::{InjectedBug, has_bug};
 use crate::raft::snapshot_content::SnapshotContent;
 use crate::raft::snapshot_transfer::ChunkOutcome;
 use crate::raft::state::to_raft_meta;
-use crate::raft::types::{ballot, entry_id, from_stored_entry, log_id, vote};
+use crate::raft::types::{entry_id, from_stored_entry, log_id, stored_vote, vote};
 use crate::runtime::{Instant, timeout};
-use crate::wal::record::{Ballot, EntryId};
+use crate::wal::record::{EntryId, StoredVote};
 
 /// How long the reply to a heartbeat may take. The leader waits no longer, and a node that installs a large snapshot
 /// cannot reply for some time: each heartbeat would occupy a permit.
@@ -89,7 +89,7 @@ impl ClusterContext {
         let appended = match appended.ok()? {
             Ok(_) => AppendReply::All,
             Err(AppendError::Conflict { .. }) => AppendReply::Conflict,
-            Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(ballot(&vote)),
+            Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(stored_vote(&vote)),
         };
         if !matches!(appended, AppendReply::HigherVote(_)) {
             self.note_leader_contact(append.committed);
@@ -99,9 +99,9 @@ impl ClusterContext {
 
     async fn vote(
         &self,
-        candidate: Ballot,
+        candidate: StoredVote,
         last: Option<EntryId>,
-        transfer_from: Option<Ballot>,
+        transfer_from: Option<StoredVote>,
     ) -> Option<VoteReply> {
         if !self.rollback_detector().can_vote_for(last) {
             return None;
@@ -117,14 +117,14 @@ impl ClusterContext {
             *self.voted_at.lock() = Some(Instant::now());
         }
         let last = reply.last_log_id.map(entry_id);
-        Some(VoteReply { vote: ballot(&reply.vote), granted: reply.vote_granted, last })
+        Some(VoteReply { vote: stored_vote(&reply.vote), granted: reply.vote_granted, last })
     }
 
     async fn install(&self, chunk: SnapshotChunk<'_>) -> Option<SnapshotReply> {
         if !self.is_consistent_with(chunk.vote.term, chunk.meta.last) {
             return None;
         }
-        let own_vote = ballot(&self.raft_metrics(|metrics| metrics.vote));
+        let own_vote = stored_vote(&self.raft_metrics(|metrics| metrics.vote));
         if own_vote.term > chunk.vote.term {
             return Some(SnapshotReply::Vote(own_vote));
         }
@@ -143,7 +143,7 @@ impl ClusterContext {
         if reply.vote == vote(chunk.vote) {
             tracing::info!(event = "snapshot_received", peer = chunk.vote.node, bytes);
         }
-        Some(SnapshotReply::Vote(ballot(&reply.vote)))
+        Some(SnapshotReply::Vote(stored_vote(&reply.vote)))
     }
 }
 

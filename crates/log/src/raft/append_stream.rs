@@ -10,7 +10,9 @@ use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 
 use super::entry_cache::written_bytes;
 use super::log_store::index_after;
-use super::types::{LogId, Types, Vote, ballot, entry_id, log_id, replied_vote, to_stored_entry};
+use super::types::{
+    LogId, Types, Vote, entry_id, log_id, replied_vote, stored_vote, to_stored_entry,
+};
 use crate::cluster::message::{AppendReply, AppendRequest, Request};
 use crate::cluster::peer_connection::{PeerConnection, PendingCall, RpcError};
 use crate::injected_bug::{InjectedBug, has_bug};
@@ -82,7 +84,7 @@ impl<S: Stream<Item = RaftRequest> + Unpin> AppendStream<S> {
     async fn send(&mut self, request: &RaftRequest) -> Result<(), RpcError> {
         let RaftRequest { vote, prev_log_id: before, leader_commit, ref entries } = *request;
         let append = Request::Append(AppendRequest {
-            vote: ballot(&vote),
+            vote: stored_vote(&vote),
             before: before.map(entry_id),
             committed: leader_commit.map(entry_id),
             entries: entries.iter().map(to_stored_entry).collect(),

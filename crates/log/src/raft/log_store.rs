@@ -23,7 +23,7 @@ use crate::metrics::{Metrics, Operation};
 use crate::runtime::Instant;
 use crate::wal::entry_reader::EntryReader;
 use crate::wal::position::LogPosition;
-use crate::wal::record::{Ballot, EntryId, Step};
+use crate::wal::record::{EntryId, Step, StoredVote};
 use crate::wal::segment::LogMetadata;
 use crate::wal::{Stopped, Wal};
 
@@ -212,7 +212,7 @@ impl LogStore {
     }
 
     /// Blocks until a vote is on disk.
-    pub(super) fn save_vote(&self, vote: Ballot) -> Result<(), Stopped> {
+    pub(super) fn save_vote(&self, vote: StoredVote) -> Result<(), Stopped> {
         if !has_bug(InjectedBug::ForgetsVotes) {
             self.write(Step::Vote(vote))?;
         }

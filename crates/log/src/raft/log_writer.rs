@@ -7,7 +7,7 @@ use openraft::EntryPayload;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 
 use super::log_store::LogStore;
-use super::types::{LogId, RaftEntry, Types, Vote, ballot, entry_id, log_id};
+use super::types::{LogId, RaftEntry, Types, Vote, entry_id, log_id, stored_vote};
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::runtime::Worker;
 
@@ -63,7 +63,7 @@ impl RaftLogStorage<Types> for LogWriter {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        Ok(self.store.save_vote(ballot(vote))?)
+        Ok(self.store.save_vote(stored_vote(vote))?)
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {

@@ -21,7 +21,7 @@ use super::append_stream::append_stream;
 use super::snapshot_content::SnapshotContent;
 use super::snapshot_transfer::send_snapshot;
 use super::state::from_raft_meta;
-use super::types::{Types, Vote, ballot, entry_id, log_id, replied_vote, vote};
+use super::types::{Types, Vote, entry_id, log_id, replied_vote, stored_vote, vote};
 use crate::cluster::message::{Request, VoteReply};
 use crate::cluster::peer_connection::{PeerConnection, PeerConnections, RpcError};
 use crate::runtime::{Instant, sleep, timeout};
@@ -74,7 +74,7 @@ impl PeerClient {
         let (state, meta) = (state.map_err(unreachable)?, from_raft_meta(&snapshot.meta, 0));
         let (peer, began) = (self.peer, Instant::now());
         tracing::info!(event = "snapshot_sending", peer, bytes = state.len());
-        let sent = send_snapshot(&connection, ballot(&vote), &meta, &state).await;
+        let sent = send_snapshot(&connection, stored_vote(&vote), &meta, &state).await;
         match &sent {
             Ok(_) => tracing::info!(event = "snapshot_sent", peer, took = ?began.elapsed()),
             Err(why) => tracing::warn!(event = "snapshot_not_sent", peer, %why),
@@ -124,8 +124,8 @@ impl NetVote<Types> for PeerClient {
         _: RPCOption,
     ) -> RpcResult<VoteResponse<Types>> {
         let last = request.last_log_id.map(entry_id);
-        let transfer_from = request.leadership_transfer_from.as_ref().map(ballot);
-        let call = Request::Vote { vote: ballot(&request.vote), last, transfer_from };
+        let transfer_from = request.leadership_transfer_from.as_ref().map(stored_vote);
+        let call = Request::Vote { vote: stored_vote(&request.vote), last, transfer_from };
         let reply = timeout(VOTE_TIMEOUT, self.open_connection()?.call(&call)).await;
         let voted: VoteReply = reply.map_err(unreachable)?.map_err(unreachable)?;
         Ok(VoteResponse::new(vote(voted.vote), voted.last.map(log_id), voted.granted))
@@ -140,8 +140,10 @@ impl NetTransferLeader<Types> for PeerClient {
         _: RPCOption,
     ) -> RpcResult<TransferLeaderResponse<Types>> {
         if *request.to_node_id() == self.peer {
-            let (from, last) =
-                (Some(ballot(request.from_leader())), request.last_log_id().copied().map(entry_id));
+            let (from, last) = (
+                Some(stored_vote(request.from_leader())),
+                request.last_log_id().copied().map(entry_id),
+            );
             let call = Request::TransferLeadership { from, last };
             self.open_connection()?.call::<()>(&call).await.map_err(unreachable)?;
         }

@@ -7,7 +7,7 @@ use crate::cluster::message::{Request, SnapshotChunk, SnapshotReply};
 use crate::cluster::peer_connection::PeerConnection;
 use crate::runtime::{sleep, timeout};
 use crate::snapshot::Meta;
-use crate::wal::record::{Ballot, Bytes};
+use crate::wal::record::{Bytes, StoredVote};
 
 /// Bytes of a snapshot in one request.
 const CHUNK_BYTES: usize = 1 << 20;
@@ -20,10 +20,10 @@ const CHUNK_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// unless that is of a later term.
 pub(super) async fn send_snapshot(
     connection: &PeerConnection,
-    vote: Ballot,
+    vote: StoredVote,
     meta: &Meta,
     state: &[u8],
-) -> io::Result<Ballot> {
+) -> io::Result<StoredVote> {
     let mut start = 0;
     loop {
         let end = state.len().min(start + CHUNK_BYTES);
@@ -51,7 +51,7 @@ async fn send_chunk(connection: &PeerConnection, chunk: SnapshotChunk<'_>) -> Sn
 /// The chunks of one leader's snapshot that have arrived.
 #[derive(Default)]
 pub(crate) struct PartialSnapshot {
-    of: Option<(Ballot, Meta)>,
+    of: Option<(StoredVote, Meta)>,
     state: Vec<u8>,
 }
 
@@ -92,7 +92,7 @@ mod tests {
     fn outcomes<const N: usize>(chunks: [(u64, u64, &str); N]) -> [ChunkOutcome; N] {
         let mut partial = PartialSnapshot::default();
         chunks.map(|(term, offset, text)| {
-            let (vote, meta) = (Ballot { term, node: 1, committed: true }, Meta::default());
+            let (vote, meta) = (StoredVote { term, node: 1, committed: true }, Meta::default());
             let (bytes, last) = (Bytes(text.as_bytes()), text.ends_with('.'));
             partial.add(&SnapshotChunk { vote, meta, offset, bytes, last })
         })

@@ -9,7 +9,7 @@ use openraft::{EntryPayload, Membership};
 
 use crate::proposal::Proposal;
 use crate::runtime::RaftRuntime;
-use crate::wal::record::{Ballot, Bytes, Entry, EntryId, Member, Members, Payload};
+use crate::wal::record::{Bytes, Entry, EntryId, Member, Members, Payload, StoredVote};
 
 openraft::declare_raft_types!(
     /// The types of this crate's Raft. Cache, log and state machine share one copy of each proposal.
@@ -27,7 +27,7 @@ pub(crate) type RaftEntry = EntryOf<Types>;
 pub(crate) type LogId = LogIdOf<Types>;
 pub(crate) type Vote = VoteOf<Types>;
 
-/// Stored in a ballot that names no candidate. No node has this id.
+/// Stored in a vote that names no candidate. No node has this id.
 const NO_VOTE: u64 = u64::MAX;
 
 pub(crate) fn entry_id(id: LogId) -> EntryId {
@@ -38,12 +38,16 @@ pub(crate) fn log_id(id: EntryId) -> LogId {
     LogId::new(CommittedLeaderId::new(id.term), id.index)
 }
 
-pub(crate) fn ballot(vote: &Vote) -> Ballot {
-    Ballot { term: vote.leader_id.term, node: vote.leader_id.voted_for, committed: vote.committed }
+pub(crate) fn stored_vote(vote: &Vote) -> StoredVote {
+    StoredVote {
+        term: vote.leader_id.term,
+        node: vote.leader_id.voted_for,
+        committed: vote.committed,
+    }
 }
 
-pub(crate) fn vote(ballot: Ballot) -> Vote {
-    let Ballot { term, node, committed } = ballot;
+pub(crate) fn vote(stored: StoredVote) -> Vote {
+    let StoredVote { term, node, committed } = stored;
     Vote { leader_id: LeaderId { term, voted_for: node }, committed }
 }
 
@@ -54,10 +58,10 @@ pub(crate) fn voted_for(vote: &Vote) -> Option<u64> {
 
 /// The vote in a reply to a leader whose own vote is `own`. A later vote for the same id is for the node that has replaced
 /// this one. openraft would take it for its own, and lead that term without an election.
-pub(crate) fn replied_vote(replied: Ballot, own: &Vote) -> Vote {
-    let own = ballot(own);
+pub(crate) fn replied_vote(replied: StoredVote, own: &Vote) -> Vote {
+    let own = stored_vote(own);
     match replied.node == own.node && replied.term > own.term {
-        true => vote(Ballot { term: replied.term, node: NO_VOTE, committed: false }),
+        true => vote(StoredVote { term: replied.term, node: NO_VOTE, committed: false }),
         false => vote(replied),
     }
 }
@@ -113,10 +117,10 @@ mod tests {
     #[test]
     fn leader_is_deposed_by_the_vote_for_its_replacement() {
         let own = Vote::new_committed(5, 1);
-        let seen = replied_vote(ballot(&Vote::new_committed(7, 1)), &own);
+        let seen = replied_vote(stored_vote(&Vote::new_committed(7, 1)), &own);
         assert!(seen > own && voted_for(&seen).is_none(), "{seen:?}");
         for other in [own, Vote::new_committed(7, 2)] {
-            assert_eq!(replied_vote(ballot(&other), &own), other);
+            assert_eq!(replied_vote(stored_vote(&other), &own), other);
         }
     }
 }

@@ -19,7 +19,7 @@ pub(crate) struct EntryId {
 
 /// The vote of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ballot {
+pub(crate) struct StoredVote {
     /// The term of the vote.
     pub(crate) term: u64,
     /// The candidate. The highest number means none.
@@ -118,7 +118,7 @@ pub(crate) enum Step<'a> {
     /// Adds entries after the last one.
     Append(#[serde(borrow)] Vec<Entry<'a>>),
     /// Records a vote.
-    Vote(Ballot),
+    Vote(StoredVote),
     /// Removes the entries from this index on.
     Truncate(u64),
     /// Removes the entries up to this one, because a snapshot includes them.
@@ -192,7 +192,7 @@ mod tests {
             Payload::ForwardedCommands(Origin { term: 3, batches: vec![batch] }, Bytes(b"xyz")),
         ];
         let entries = entries.map(|payload| Entry { id, payload }).to_vec();
-        let vote = Ballot { term: 4, node: 1, committed: true };
+        let vote = StoredVote { term: 4, node: 1, committed: true };
         for step in [Step::Append(entries), Step::Vote(vote), Step::Truncate(5), Step::Purge(id)] {
             let record = Record { committed: Some(id), step };
             assert_eq!(decode(&record.encode(Vec::new())), Ok(record.clone()));

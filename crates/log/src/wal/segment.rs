@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 use tenure_core::FormatVersion;
 
 use super::frame::Salt;
-use super::record::{Ballot, EntryId};
+use super::record::{EntryId, StoredVote};
 
 /// Space for the header, before the first frame.
 pub(crate) const HEADER_BYTES: usize = 4096;
@@ -56,7 +56,7 @@ pub(crate) struct Header {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogMetadata {
     /// The last vote.
-    pub(crate) vote: Option<Ballot>,
+    pub(crate) vote: Option<StoredVote>,
     /// The last entry that is known to be committed.
     pub(crate) committed: Option<EntryId>,
     /// The last purged entry.
@@ -200,7 +200,7 @@ mod tests {
 
     fn header() -> Header {
         let durable = LogMetadata {
-            vote: Some(Ballot { term: 1, node: 1, committed: true }),
+            vote: Some(StoredVote { term: 1, node: 1, committed: true }),
             ..LogMetadata::default()
         };
         Header {

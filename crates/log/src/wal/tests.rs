@@ -7,7 +7,7 @@ use std::time::Duration;
 use tenure_core::{Batch, Command, Time};
 
 use super::identity::{IDENTITY_FILE, IdentityFile};
-use super::record::{Ballot, Bytes, Entry, EntryId, Payload, Step};
+use super::record::{Bytes, Entry, EntryId, Payload, Step, StoredVote};
 use super::segment::{HEADER_BYTES, Identity, segment_name};
 use super::{OpenedLog, Wal};
 use crate::disk::Disk;
@@ -124,7 +124,7 @@ fn frame_is_read_once_for_all_its_entries_and_its_damage_names_the_file() {
 #[test]
 fn votes_truncations_and_purges_are_there_after_a_restart() {
     let disk = filled(30);
-    let vote = Ballot { term: 3, node: 1, committed: true };
+    let vote = StoredVote { term: 3, node: 1, committed: true };
     let (mut wal, _) = open(&disk).unwrap();
     wal.write(Step::Truncate(28)).unwrap();
     wal.set_committed(Some(id(27)));
@@ -346,7 +346,7 @@ fn frame_at_the_wrong_offset_is_rejected() {
     let (mut wal, _) = open(&disk).unwrap();
     let mut frame = 0;
     for term in 1..=3 {
-        let vote = Ballot { term, node: 1, committed: true };
+        let vote = StoredVote { term, node: 1, committed: true };
         frame = usize::try_from(wal.write(Step::Vote(vote)).unwrap()).unwrap();
     }
     drop(wal);
