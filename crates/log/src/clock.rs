@@ -1,5 +1,16 @@
-//! The logical clock of the lock rules, derived from a monotonic clock: the timestamp of each batch, and the time of
-//! the next tick. Pure functions.
+//! The logical clock, which gives each log entry the timestamp by which the lock rules expire grants.
+//!
+//! The date cannot serve for this: it can jump, it differs between nodes, and it runs on during an outage, in which no
+//! holder can renew. So the leader continues from the last timestamp in the log, and adds the monotonic time that has
+//! passed in its own term. Logical time never goes back, and never runs faster than that monotonic clock. So a grant
+//! can expire later than its holder expects, but not earlier.
+//!
+//! The clock advances to at most [`STEP_MAX`] beyond the last committed timestamp, and drops the rest of a pause for
+//! good. For example, a grant has 10 s left at logical time 100 s, and the server is suspended for ten minutes. The
+//! next entry gets 101 s, and the clock counts on from there, so the holder still has 9 s to renew.
+//!
+//! Time passes for the rules only when an entry is applied. So while anything has a deadline, the leader writes
+//! *ticks*, entries that only advance the time: at the earliest deadline, and at least once in each [`TICK`].
 
 use std::time::Duration;
 
@@ -7,8 +18,7 @@ use tenure_core::Time;
 
 use crate::runtime::Instant;
 
-/// How far a timestamp may be ahead of the last committed one. The rest of a longer pause is dropped: a node that was
-/// suspended for ten minutes must not end all leases at once.
+/// How far a timestamp may be ahead of the last committed one.
 pub(crate) const STEP_MAX: Duration = Duration::from_secs(1);
 /// The longest time between two entries while anything has a deadline, so that a restart loses no more time than this.
 pub(crate) const TICK: Duration = Duration::from_secs(1);
@@ -44,7 +54,8 @@ impl LogClock {
     }
 }
 
-/// A time that the leader's clock had not passed at an instant of this node.
+/// An upper bound of the leader's logical time at this node's instant `at`, from which the time between entries is
+/// estimated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClockReading {
     pub(crate) time: Time,
@@ -52,7 +63,7 @@ pub(crate) struct ClockReading {
 }
 
 impl ClockReading {
-    /// The time at a later instant. As in a timestamp, only one step of a pause counts.
+    /// The logical time at a later instant. Like a timestamp, it advances by at most [`STEP_MAX`].
     pub(crate) fn time_at(self, now: Instant) -> Time {
         self.time + now.since(self.at).min(STEP_MAX)
     }

@@ -1,5 +1,18 @@
-//! The write-ahead log: segments of zeros that are overwritten frame by frame. Each frame is synced before the next one
-//! is written. `docs/design/log.md` explains the reasons, and what a crash may leave.
+//! Writes the write-ahead log, which stores Raft's entries and votes. `docs/design/log.md` has the file format.
+//!
+//! The log is a chain of *segments*: files of a fixed size that are prepared in advance, so that a sync need not store
+//! a new file size. Each write adds one *frame*, with a sequence number and a checksum. The invariant, on which
+//! [`recover`] relies, is that a frame is written only after the previous one was synced. A new segment is put into use
+//! in three steps, each synced before the next: its header, its number in the identity file `log.id`, and its first
+//! frame. So recovery notices if a header or the newest segment has been lost.
+//!
+//! A frame's failed sync cannot simply be repeated. The kernel may consider the pages clean, and report success without
+//! writing them (known as "fsyncgate"). So the writer leaves that segment. For example, the sync of frame 8 fails at
+//! byte 9000 of segment 3. The writer begins segment 4, whose header says that segment 3 ends at byte 9000, and writes
+//! frame 8 there again. Recovery ignores the first copy, whether or not it has reached the disk.
+//!
+//! A write is retried until it succeeds or the node stops, because openraft would shut down on an error. Meanwhile the
+//! [`Monitor`] is told of the failure, so that clients get errors instead of waiting.
 
 pub(crate) mod entry_reader;
 mod frame;
@@ -200,8 +213,8 @@ impl Wal {
         self.allocator.retire(names);
     }
 
-    // After a failed write or sync the frame may or may not be on disk, and no later sync shows it. So it is written
-    // again with the same sequence number, at the start of a new segment whose header invalidates the first copy.
+    // Returns the segment and the offset of the frame. Dropping `active` after a failure makes the next attempt begin a
+    // new segment.
     fn write_frame(&mut self, buffer: &mut [u8]) -> Result<(u64, u64), Stopped> {
         let mut backoff = BACKOFF_MIN;
         loop {
@@ -249,8 +262,9 @@ impl Wal {
         Ok(Some((active.number, offset)))
     }
 
-    // The reserve is not used before it is known whether there will be another segment. If there will be none, it is
-    // only for ticks.
+    // A frame that reaches into the segment's last `RESERVE_BYTES` waits until the allocator has tried to prepare the
+    // next segment. If that has failed on a full disk, this frame is still written, but `reserve_only` keeps further
+    // commands out.
     fn can_write(&self, frame_bytes: u64) -> bool {
         let active = self.active.as_ref().expect("there is a segment with room");
         let left = active.bytes - active.end - frame_bytes;
@@ -264,8 +278,7 @@ impl Wal {
         known.is_some()
     }
 
-    // The header is synced before the first frame is written, so a frame without a header is corruption. The identity
-    // file names the segment before that, too, so a log without the segment is corruption.
+    // Puts the next segment into use. `false`: it is not ready yet.
     fn activate(&mut self, frame_bytes: u64) -> Result<bool, (Operation, io::Error)> {
         let begun = match self.begun.take() {
             Some(begun) => begun,

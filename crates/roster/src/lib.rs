@@ -1,7 +1,21 @@
-//! Which nodes of the Redis port may execute commands. `docs/design/redis-port.md` gives the reasons.
+//! Decides which nodes of the Redis port may execute commands.
 //!
-//! A node executes commands only during an *enrollment*, which lasts while the `roster` lists it. A connection belongs to one
-//! enrollment. `state` decides, and `upkeep` makes the calls to the `storage`.
+//! A Redis command has no request ID or fencing token, so a late one looks like a new one. For example, a client sends
+//! `DEL k` to node A, which stalls. The client turns to node B, and later acquires `k` again. When A resumes, it must
+//! not delete the new lock.
+//!
+//! So a node executes commands only during an *enrollment*, a time-limited membership (a lease, in the usual sense of
+//! that word). It lasts while the *roster*, one row in the shared storage, lists the node. Each node keeps a session of
+//! 3 s alive, and removes the node before it from the roster when that node's session has ended. A node relies on a
+//! keep-alive for only 2 s from its sending, so it stops before another node can remove it.
+//!
+//! A connection belongs to one enrollment, and a command calls [`Enrollment::confirm`] between its read and its write.
+//! The write is conditional on the read, so however late it arrives, it changes no grant from after the enrollment. In
+//! the example, A finds its keep-alive overdue, learns that it was removed, and rejects the command. It then enrolls
+//! again for new connections. A late acquire can still take a free key.
+//!
+//! `state` decides, and `upkeep` makes the calls to the `storage`. `docs/design/redis-port.md` has the other rules for
+//! late commands.
 
 mod earlier;
 mod roster;
@@ -27,7 +41,7 @@ pub const OUTAGE_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The enrollments of this node, one after the other.
 pub struct Enrollments {
-    /// That of this node in the roster.
+    /// This node's ID in the roster, which is random for each start.
     pub id: u64,
     service: Service,
     runtime: Arc<dyn Runtime>,
@@ -35,7 +49,7 @@ pub struct Enrollments {
     state: Mutex<State>,
     /// Signals each update of the state. There are several in each second.
     updated: Notify,
-    /// The present enrollment. Idle connections wait for this alone.
+    /// The number of the present enrollment. Idle connections watch this, so that `updated` does not keep waking them.
     number: watch::Sender<u64>,
     nodes: watch::Sender<Vec<Node>>,
     sync_wanted: Notify,
@@ -46,7 +60,7 @@ pub struct Enrollments {
 #[derive(Clone, Copy)]
 pub struct Enrollment<'a> {
     enrollments: &'a Enrollments,
-    /// That of [`Node::enrollment`].
+    /// How many enrollments this node has had before, as in [`Node::enrollment`].
     pub number: u64,
 }
 
@@ -55,7 +69,7 @@ pub struct Enrollment<'a> {
 pub struct Unconfirmed(pub &'static str);
 
 impl Enrollments {
-    /// The first one begins with [`Self::run`].
+    /// The node is not enrolled until [`Self::run`] is called.
     pub fn new(service: Service, runtime: Arc<dyn Runtime>, sentinel: Option<Sentinel>) -> Self {
         let (id, is_sentinel) = (runtime.random(), sentinel.is_some());
         let state = Mutex::new(State::new(id, sentinel, runtime.now()));
@@ -74,7 +88,7 @@ impl Enrollments {
         }
     }
 
-    /// The one for a new connection.
+    /// The enrollment that a new connection belongs to.
     pub fn current(&self) -> Enrollment<'_> {
         Enrollment { enrollments: self, number: *self.number.borrow() }
     }
@@ -89,7 +103,7 @@ impl Enrollments {
         self.written.notified().await;
     }
 
-    /// Reads the roster before that is due.
+    /// Has the roster read now, without waiting for the next periodic read.
     pub fn refresh(&self) {
         self.sync_wanted.notify_one();
     }
@@ -102,7 +116,7 @@ impl Enrollments {
         });
     }
 
-    /// Changes the state, and has the roster follow it.
+    /// Changes the state, and wakes `upkeep` if the stored roster must change with it.
     fn update(&self, change: impl FnOnce(&mut State, Moment)) {
         self.update_in_sync(change);
         if self.state.lock().changed_roster().is_some() {
@@ -136,7 +150,7 @@ impl Enrollments {
 }
 
 impl Enrollment<'_> {
-    /// Resolves when this node learns of its end.
+    /// Resolves when this node learns that the enrollment has ended.
     pub async fn ended(self) {
         // The sender outlives the enrollment.
         let _ = self.enrollments.number.subscribe().wait_for(|it| *it != self.number).await;

@@ -1,5 +1,18 @@
-//! The queue of a lock. The first waiter gets the lock as soon as its claim fits, in the same step in which
-//! the previous holder releases. Later requests do not overtake it, so writers do not starve.
+//! Decides which waiter gets a lock next: first come, first served, as in a fair readers-writer lock.
+//!
+//! A *ticket* is a stored request, with one *part* for each lock that it names. The part's *claim* says how much of
+//! that lock it takes: all of it, a shared hold, or some permits. A ticket is granted when it is first in each of its
+//! queues and each claim fits beside the holders. So a ticket for several locks holds none of them while it waits.
+//! Ticket IDs rise with arrival, which gives all queues the same order.
+//!
+//! The invariant is that no ticket waits although it could be granted. So a rule that makes room, or removes a waiter,
+//! must call `grant_waiters` in the same step. For example, A holds a lock shared, B waits to have it exclusively, and
+//! C asks to share it. C would fit, but waits behind B, or a stream of readers could starve B. If B's wait times out, C
+//! is granted at that moment.
+//!
+//! The order has two exceptions. A holder's upgrade from shared to exclusive goes before the queue, which could
+//! otherwise wait for that holder forever. And a waiter whose client has disconnected can be *passed over*: it keeps
+//! its position, but others overtake it until the client returns.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -121,7 +134,8 @@ impl Machine {
         for index in 0..parts {
             let name = self.ticket(id).parts.as_slice()[index].name.clone();
             self.record_change(id, &name, Action::Granted, Attribution::default());
-            // A wait can begin and end in one batch. Its duration is all that tells it from a grant without a wait.
+            // Readers of the feed recognize a grant from the queue by a waiting time above zero. A wait that begins and
+            // ends in one batch has taken no time, so it is rounded up.
             if notifies_session && let Some(Change::Lock(change)) = self.applied.changes.last_mut()
             {
                 change.micros = change.micros.max(1);
@@ -141,8 +155,8 @@ impl Machine {
         }
     }
 
-    /// Handles the end of a grace period without a listener: a waiter leaves the queue, an uncollected grant
-    /// is released.
+    /// Ends a request whose client has not reconnected within its grace period. A waiter leaves the queue, and a grant
+    /// that the client has never received is released.
     pub(super) fn abandon(&mut self, id: TicketId) {
         if self.state.upgrades.contains_key(&id) {
             let name = self.state.upgrades[&id].name.clone();
@@ -150,7 +164,8 @@ impl Machine {
             return self.grant_waiters([name]);
         }
         if self.ticket(id).depth > 1 {
-            // The owner has re-entered in the meantime, so only the first level is uncollected.
+            // The owner has since acquired this reentrant lock again, and relies on it. Only the first acquire is
+            // undone.
             self.set_grace(id, None);
             let first = self.ticket(id).cold.as_ref().and_then(|e| e.requests.first().copied());
             self.cancel_level(id, first);
@@ -159,7 +174,8 @@ impl Machine {
         self.end_cancelled(id);
     }
 
-    /// Sets or clears the end of the grace period of a waiter or uncollected grant.
+    /// Sets or clears the time by which the client of a waiter, or of a grant that it has not received, must reconnect.
+    /// `PASSED_OVER` sets no deadline, but lets others overtake the waiter.
     pub(super) fn set_grace(&mut self, id: TicketId, at: Option<crate::Time>) {
         let before = match self.state.upgrades.get_mut(&id) {
             Some(upgrade) => std::mem::replace(&mut upgrade.grace_until, at),

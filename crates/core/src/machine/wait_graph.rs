@@ -1,18 +1,18 @@
 //! Deadlock detection: would this request, if it waited, wait for its own owner?
 //!
-//! A breadth-first search follows the wait-for graph from the new request. A request waits for every holder
-//! that must release before its claim fits, and so for everything that this holder's owner waits for. It also
-//! waits for every request ahead of it in a queue, and so for everything that *that* request waits for. If the
-//! search reaches a holder with the owner of the new request, waiting would close a cycle. There was no cycle
-//! before, so searches from new requests find all of them.
+//! This is a breadth-first search for a cycle in the wait-for graph (Coffman, Elphick, Shoshani, "System Deadlocks",
+//! 1971). A request waits for each holder that blocks it, and so for every waiting request of that holder's owner. It
+//! also waits for every request ahead of it in a queue. For example, Ann holds `a`, and Bob holds `b` and waits for
+//! `a`. When Ann asks for `b`, the search goes from `b` to its holder Bob, to his request for `a`, and to its holder
+//! Ann. That is the owner of the new request, so the request is refused with this cycle.
 //!
-//! If the request was sent under the locks of another session ([`Acquire::under`](crate::Acquire::under)),
-//! that session waits, too. Its owner counts as an owner of the request.
+//! If the request was sent under the locks of another session ([`Acquire::under`](crate::Acquire::under)), as by a
+//! program inside `tenure lock`, that session waits, too. Its owner counts as an owner of the request.
 //!
-//! A holder of a semaphore blocks a claim only if the claim would not fit after all other holders have
-//! released. So no request is refused that could still be granted. (Wait-for graphs: Coffman, Elphick,
-//! Shoshani, "System Deadlocks", 1971. MySQL and PostgreSQL detect deadlocks in the same way, within one
-//! server.)
+//! The search must not refuse a request that could still be granted. So a holder of a semaphore counts as blocking only
+//! if the request would not fit even after all other holders have released. Holders that block it only together are
+//! missed. So are cycles that a grant, a resize or a hand-over closes, because the search runs only when a request
+//! begins to wait. The requests in such a cycle wait until their time limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,8 @@ use crate::answer::{Cycle, CycleMember};
 use crate::claim::Claim;
 use crate::text::LockName;
 
-/// The locks of a machine, or the records of a database.
+/// What the search needs to know about locks. The state machine provides it, and so do the records that were read from
+/// a database.
 pub(super) trait WaitGraph {
     /// Identifies a ticket or an upgrade.
     type Id: Clone + Ord;
@@ -29,13 +30,14 @@ pub(super) trait WaitGraph {
     /// `None`: the lock is unknown.
     fn capacity(&self, name: &LockName) -> Option<u64>;
 
-    /// The holders of a known lock, each after its weight.
+    /// The holders of a known lock, as pairs of weight and ID. The weight is how much of the capacity a holder takes.
     fn weighted_holders(&self, name: &LockName) -> Vec<(u64, Self::Id)>;
 
     /// The upgrade that waits for a known lock.
     fn upgrade_at(&self, name: &LockName) -> Option<Self::Id>;
 
-    /// The queue of a known lock before a waiter, or else all of it, without the first `skipped`.
+    /// The requests ahead of `waiter` in the queue of a known lock, or the whole queue for `None`. The first `skipped`
+    /// are left out, because the search has visited them.
     fn ahead_of(&self, name: &LockName, waiter: Option<&Self::Id>, skipped: usize)
     -> Vec<Self::Id>;
 
@@ -63,7 +65,7 @@ struct Step<Id> {
     waiting: Id,
     /// The step from which this one was reached. `None`: the new request.
     before: Option<usize>,
-    /// The lock for which that request waits.
+    /// The lock at which the request of `before` waits for this one, or for `holder`.
     lock: LockName,
     /// The holder whose owner sent this request, if it was reached through a holder.
     holder: Option<Id>,
@@ -74,7 +76,8 @@ struct CycleSearch<'a, G: WaitGraph> {
     owners: &'a [G::Owner],
     steps: Vec<Step<G::Id>>,
     seen: BTreeSet<G::Id>,
-    /// Many waiters of one lock together visit each of its holders and waiters only once.
+    /// How far each lock has been searched. Without this, each of its n waiters would scan the queue again, in O(n²) in
+    /// all.
     visited: BTreeMap<LockName, VisitedLock<G::Id>>,
 }
 

@@ -1,9 +1,18 @@
-//! Forwards the commands of this node's clients to the leader, in batches. The replies come from this
-//! node's own state machine when it applies the batch, so what a node has acknowledged can also be read there.
+//! Forwards the commands of this node's clients to the leader, in batches.
 //!
-//! A batch is for one term. It is sent until the leader of that term has it, and the next ones follow
-//! without waiting for that. When the term is over, the log shows
-//! whether the batch was committed; if not, it never will be.
+//! A command must be applied at most once, although connections break and leaders change. So each batch has a sequence
+//! number, and is valid for one Raft term only. It is repeated until the leader of that term has accepted it, or the
+//! term is over. The leader's inbox accepts each number once and in order. Batches are pipelined, and after a failure
+//! all that are not yet accepted are sent again (go-back-N).
+//!
+//! The leader's acceptance does not mean that a batch is committed. The replies come from this node's own state machine
+//! when it applies the batch, so what a node has acknowledged can also be read there. Until then, the callers wait in
+//! `forwarded_batches`.
+//!
+//! For example, this node sends batch 7 for term 3, and the leader crashes. The batch is not sent to the next leader.
+//! If it has survived in the log, this node applies it and replies as usual. If this node first applies an entry of
+//! term 4, batch 7 can never take effect, because terms in a log never decrease. Its callers are then told for certain
+//! that their commands were not executed, and can safely send them again.
 
 use std::borrow::Cow;
 use std::collections::VecDeque;
@@ -37,7 +46,8 @@ pub(super) async fn run(context: &ClusterContext, stopping: &AtomicBool) {
 }
 
 async fn forward_batches(context: &ClusterContext, stopping: &AtomicBool) {
-    // Since when commands wait although the leader cannot be reached. The node may still receive its heartbeats.
+    // When commands began to wait for a connection to the leader. This needs its own timer: if only this direction is
+    // broken, heartbeats still arrive, and the node seems healthy.
     let mut stuck: Option<Instant> = None;
     loop {
         if !context.queue().is_empty() {
@@ -66,14 +76,17 @@ async fn stop_deadline(stopping: &AtomicBool) {
     sleep(STOP_FORWARDING_MAX).await;
 }
 
-// Commands in the queue have not been sent. They stay there until a leader can be reached.
+// Called only when the leader can be reached. Until then commands stay in the queue, where they are known not to have
+// been executed.
 async fn forward_next(context: &ClusterContext, leadership: Leadership) {
     if context.state_machine.term() > leadership.term {
-        // openraft has not reported the new leader yet. A batch for the old one would never be settled.
+        // This node has applied an entry of a newer term than openraft reports. The batches of the old term were failed
+        // at that entry, so one that is added now would get no result.
         return sleep(LEADER_RETRY_DELAY).await;
     }
     if !context.queue().can_forward() {
-        // A new term or a snapshot also makes room, and does not wake this task.
+        // Too much is in flight. The wait has a limit, because a new term or a snapshot makes room without waking this
+        // task.
         return timeout(LEADER_RETRY_DELAY, context.queue().woken()).await.unwrap_or_default();
     }
     let Some(batch) = take_batch(context, leadership) else { return };
@@ -99,7 +112,8 @@ fn take_batch(context: &ClusterContext, leadership: Leadership) -> Option<Forwar
     Some(ForwardedBatch { term: leadership.term, id, commands })
 }
 
-// The client may have connected to another node by now, which then announces it.
+// The command for a waiter whose connection has closed. A client that can return may already be at another node, so its
+// request is not cancelled: that node gets time to announce in the log that it has the client.
 fn disconnect_command(disconnect: &Disconnect, in_session: bool) -> Command {
     match disconnect.returning {
         true if in_session && disconnect.is_connection_lost() => disconnect.absent(false),

@@ -1,4 +1,18 @@
-//! Adding, replacing and removing nodes. Only the leader changes the membership.
+//! Adds, replaces and removes the nodes of a cluster. Only the leader does so; other nodes forward the request.
+//!
+//! openraft changes the voters by Raft's joint consensus: a first entry makes every decision need majorities of both
+//! the old and the new voters, and a second entry leaves only the new ones. The first cannot be taken back, so the
+//! cluster would stop if either majority were missing. This file therefore checks beforehand that the voters respond,
+//! and lets a new node catch up as a *learner*, without a vote.
+//!
+//! Raft also requires that a voter never forgets its votes and entries. So a member is identified by its node ID and
+//! its *log ID*, the random ID of its data directory. For example, node 3 loses its disk and restarts empty, and the
+//! operator adds it again. The leader finds another log ID at that address. It removes the old member, admits the empty
+//! node as a learner, and promotes it to a voter when it lacks at most [`PROMOTION_LAG_MAX`] entries.
+//!
+//! The leader can fail between any two steps. So each step looks at the present member list, and a repeated request
+//! continues where the first one stopped. Even without a request, `finish_changes` completes a joint consensus and
+//! promotes the learners that have caught up.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -77,7 +91,8 @@ impl ClusterContext {
         self.promote(BTreeSet::from([id])).await
     }
 
-    /// Whether an empty node that can join answers in place of a member. An error if neither of the two answers.
+    /// Whether the node at a member's address is now an empty one that can join. An error if no node answers there, or
+    /// one with other data.
     async fn has_lost_its_data(&self, id: u64, known: &Member) -> Result<bool, ChangeError> {
         let (peer, any_log) = (&known.peer, Member { log: 0, ..known.clone() });
         let probed = self.dialer().probe(id, &any_log).await;
@@ -130,7 +145,8 @@ impl ClusterContext {
         let connected = self.dialer().connect(id, known).await;
         let (_, info) = connected.map_err(|why| cannot_be_added(id, &peer, &why))?;
         let cluster = self.membership.own_info().cluster;
-        // A member is known by its log id. It may have only the first entries of this log.
+        // Only a node without a listed log ID is checked. A member that is still replaying the log may report an
+        // earlier ID of this cluster.
         if known.log == 0 && info.cluster.is_some() && info.cluster != cluster {
             return Err(ChangeError::Refused(format!(
                 "node {id} belongs to another cluster: it can only join with an empty directory"
@@ -169,7 +185,7 @@ impl ClusterContext {
         others.filter(|node| self.is_ready(*node)).collect()
     }
 
-    // With `false`, a member that loses its vote also leaves the cluster.
+    // `false` is openraft's `retain`: a removed voter leaves the cluster, and does not stay as a learner.
     async fn change_members(
         &self,
         guard: &ChangeGuard<'_>,
@@ -185,7 +201,8 @@ impl ClusterContext {
     ) -> ChangeResult {
         // openraft rejects the change unless a majority has just responded, and has an entry of this term.
         self.catch_up().await.map_err(|_| ChangeError::NoLeader)?;
-        // Not on standby, which more voters would end.
+        // A node on standby (see `standing`) must not change the members. Only a sole voter stands by, so with more
+        // voters it would serve its possibly outdated data.
         let term = self.proposing_term().ok_or(ChangeError::NoLeader)?;
         tokio::select! {
             biased;
@@ -218,7 +235,8 @@ impl ClusterContext {
         }
     }
 
-    // A single node gives votes to all invited nodes at once.
+    // While a single node grows into a cluster, `bootstrap` promotes all invited nodes together, so none is promoted
+    // here.
     fn has_promotable_nodes(&self) -> bool {
         let is_leading =
             self.membership.leading_term().is_some() && !self.membership.standing().has_only_vote();

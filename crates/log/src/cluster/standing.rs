@@ -1,8 +1,19 @@
-//! Decides what a node is to its cluster: whether it may form one, vote, lead and serve.
+//! Decides a node's *standing*: whether it may form a cluster, vote, lead and serve.
 //!
-//! Among several voters, majorities prevent a second leader. Nothing in Raft does for a node that forms a cluster, or has the
-//! only vote by its own data. Such a node must look for a cluster that holds the same locks. Its `peers` may be outdated, so
-//! it also counts its callers, which have the current list of members.
+//! The danger is split brain: two clusters that grant the same locks. Among several voters, Raft's majorities prevent
+//! it. But two kinds of node need nobody's vote: an empty node that forms a new cluster, and a node that is the only
+//! voter in its stored member list. So both first look for another cluster. Only node 1 may form one, and only when all
+//! its peers have answered and it has met no member of a cluster. An only voter goes on *standby*, and serves nobody,
+//! if it meets a newer member list of its own cluster, or another cluster that may have replaced it.
+//!
+//! For example, node 1 of three loses its disk and restarts empty, just as on the first day. While nodes 2 and 3 are
+//! silent, it stays `Undecided`. When one of them answers with a cluster ID, node 1 becomes a `Newcomer`, and waits for
+//! the operator to add it. Only if both answer without one does it become the `Founder`.
+//!
+//! [`decide`] is a pure function of the stored state, the setting `peers`, and the *sightings*: what other nodes have
+//! said about themselves in handshakes. `peers` can be outdated, so *callers*, the nodes that connect to this one,
+//! count as well. A node with few peers or with newly restored data waits a moment for them. If `peers` names no member
+//! and no member can reach this node, the other cluster goes unnoticed.
 
 use std::collections::BTreeMap;
 
@@ -40,9 +51,10 @@ pub(super) enum StandbyReason {
     Listening,
     /// A node of its cluster has a later list of members, so its data is an older copy.
     OldData,
-    /// It has formed a cluster, although this member of another one expects a node at its address.
+    /// It has formed a cluster, and was then called by `member` of another cluster, which expects one of its own nodes
+    /// at this address.
     SecondCluster { member: u64 },
-    /// This node belongs to another cluster, which may hold the same locks.
+    /// The peer `node` belongs to another cluster, which may hold the same locks.
     Rival { node: u64, is_serving: bool },
 }
 
@@ -95,12 +107,13 @@ pub(super) fn decide(facts: &Facts<'_>) -> Standing {
 impl Facts<'_> {
     fn standing_without_data(&self) -> Standing {
         let member = self.sightings.iter().find(|seen| seen.info.cluster.is_some());
-        // Other new nodes that know each other would form a second cluster.
+        // If any empty node could form a cluster, new nodes that list only each other would form a second one.
         let is_first = self.own.node == FIRST_NODE && self.peers.contains_key(&FIRST_NODE);
         if member.is_some() || !is_first {
             return Standing::Newcomer { member: member.map(|seen| seen.info.node) };
         }
-        // A majority is not enough: the list of members identifies each node by its log from the first entry on.
+        // A majority is not enough: the first member list must contain each node's log ID, the random ID of its data
+        // directory.
         let all_answer =
             self.peers.keys().all(|node| *node == FIRST_NODE || self.has_answered(*node));
         if all_answer && !self.is_awaiting_callers() {
@@ -125,9 +138,11 @@ impl Facts<'_> {
         !self.members.is_empty() && self.voted_for.is_none()
     }
 
-    /// A new node that still replays the start of the log may find an earlier node with its id there.
+    /// Whether the listed member is this node. A replacement that still replays the log finds the node that it replaces
+    /// there, with the same node ID but another log ID.
     fn is_own(&self, listed: &Member) -> bool {
-        // Earlier versions did not store the log id of a single node. Unlike its replacement, that node follows no other.
+        // Earlier versions listed a single node with the log ID 0. That node has voted only for itself, whereas its
+        // replacement follows another leader.
         let follows_another = self.voted_for.is_some_and(|node| node != self.own.node);
         listed.log == self.own.log || listed.log == 0 && !follows_another
     }
@@ -138,7 +153,8 @@ impl Facts<'_> {
         if of_own_cluster.any(|seen| self.has_later_list(seen)) {
             return Some(StandbyReason::OldData);
         }
-        // A single or restored node has no address until it takes a random cluster id.
+        // A founder uses its log ID as the cluster ID, and is listed with an address. A single or restored node gets an
+        // address only together with a random cluster ID.
         let has_founded = listed.cluster == self.own.log && !listed.peer.is_empty();
         let is_caller = |seen: &&Sighting| matches!(seen.encounter, Encounter::Caller { .. });
         if has_founded && let Some(seen) = self.of_other_clusters().find(is_caller) {
@@ -165,7 +181,8 @@ impl Facts<'_> {
         })
     }
 
-    /// A node of another cluster that does not serve may have been removed, or left over from before a restore.
+    /// Whether a node of another cluster is a reason to stop serving. If it does not serve itself, more evidence is
+    /// needed: it may just have been removed, or be left over from before a restore.
     fn is_rival(&self, seen: &Sighting) -> bool {
         match seen.encounter {
             _ if !seen.is_current => false,

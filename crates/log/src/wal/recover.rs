@@ -1,9 +1,17 @@
-//! Recovery: finds the valid frames of a log, and whether acknowledged data is missing.
+//! Crash recovery: reads the write-ahead log at the start, and tells an interrupted write from corruption.
 //!
-//! Each frame is written only after the one before it was synced. So an invalid frame at the very end is an interrupted
-//! write that was never acknowledged: it is dropped. An invalid frame with a valid one after it was synced once: the
-//! log is corrupt and rejected. Segments get their full size before their name and never change it, so a shorter one is
-//! rejected, too, and so is a log without the newest segment that the identity file names.
+//! Both leave a *frame*, the unit of one write, with a wrong checksum. An interrupted ("torn") write was never
+//! acknowledged, and can be dropped. Dropping an acknowledged frame could grant a lock twice, so then the node must not
+//! start. The writer's invariant separates the two: a frame is written only after the previous one was synced.
+//!
+//! For example, frames 1 to 7 are valid, and frame 8 is not. If no valid frame follows, the log ends after frame 7. If
+//! frame 9 is found further on, frame 8 was once synced, and the log is corrupt. Real damage to the very last frame
+//! looks like an interrupted write, so that frame is dropped, too.
+//!
+//! Frames are stored in files called *segments*, and the header of each says where the previous one ends. Recovery
+//! follows these links back from the newest header, and then replays this *chain* forwards. Three more checks find lost
+//! data: the newest segment that the identity file names must exist, each segment must have the size that its header
+//! states, and all entries before the oldest segment must have been *purged*, that is, replaced by a snapshot.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -194,7 +202,8 @@ impl Reader<'_> {
             return Err(self.damaged(number, bytes.len(), why));
         }
         let salt = self.identity.salt(number);
-        // Frames after this offset are repeated in the next segment.
+        // The next header says where this segment ends. A frame beyond that is a failed write, which was repeated in
+        // the next segment.
         let end = next.and_then(|next| next.previous).map(|(_, end)| end);
         let counted = end.and_then(|end| usize::try_from(end).ok()).unwrap_or(usize::MAX);
         let mut offset = HEADER_BYTES;
@@ -315,7 +324,8 @@ impl Reader<'_> {
         self.log.durable.last = Some(id);
     }
 
-    // The header of the oldest segment has the state of the log before it: all those entries must be purged by now.
+    // The oldest segment's header names the last entry before it. Unless that entry was purged, an older segment is
+    // still needed, and has been lost.
     fn check_beginning(&self, oldest: Option<&Header>) -> Result<(), OpenError> {
         let Some(header) = oldest else { return Ok(()) };
         let before = header.durable.last.map(|id| id.index);
