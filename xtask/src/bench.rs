@@ -32,7 +32,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
             servers::install_named(&["postgres"])?;
             (&[], &[])
         }
-        Some("--cycles" | "--restarts") => (&[], &[]),
+        Some("--cycles" | "--names" | "--restarts") => (&[], &[]),
         Some("--costs") => return measure_costs(root, arguments),
         Some("--counts") => {
             count_allocations(root)?;

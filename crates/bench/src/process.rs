@@ -17,7 +17,16 @@ impl Process {
 
     /// Memory in use now, in bytes. `None` if there is no such process.
     pub fn resident_bytes(self) -> Option<u64> {
-        resident_bytes(&std::fs::read_to_string(format!("/proc/{}/status", self.0)).ok()?)
+        bytes_in(&self.status()?, "VmRSS:")
+    }
+
+    /// The most memory that was in use at once, in bytes. `None` if there is no such process.
+    pub fn peak_bytes(self) -> Option<u64> {
+        bytes_in(&self.status()?, "VmHWM:")
+    }
+
+    fn status(self) -> Option<String> {
+        std::fs::read_to_string(format!("/proc/{}/status", self.0)).ok()
     }
 }
 
@@ -29,8 +38,8 @@ fn cpu_time(stat: &str) -> Option<Duration> {
     Some(Duration::from_secs(1) * (user + system) / TICKS_PER_SECOND)
 }
 
-fn resident_bytes(status: &str) -> Option<u64> {
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+fn bytes_in(status: &str, field: &str) -> Option<u64> {
+    let line = status.lines().find_map(|line| line.strip_prefix(field))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(kibibytes * 1024)
 }
@@ -50,6 +59,6 @@ mod tests {
         let ourselves = Process(std::process::id());
         assert!(ourselves.resident_bytes().is_some_and(|bytes| bytes > 0));
         assert!(ourselves.cpu_time().is_some());
-        assert_eq!(resident_bytes("VmRSS:\t  12 kB\n"), Some(12 * 1024));
+        assert_eq!(bytes_in("VmHWM:\t  20 kB\nVmRSS:\t  12 kB\n", "VmRSS:"), Some(12 * 1024));
     }
 }

@@ -23,4 +23,5 @@ pub mod pool;
 pub mod restarts;
 mod servers;
 mod setting;
+pub mod used_names;
 pub mod versus;

@@ -12,7 +12,7 @@ use crate::cluster::fail_over;
 use crate::delays::network::Network;
 use crate::markdown::{grouped, milliseconds};
 use crate::versus::Match;
-use crate::{cycles, databases, servers, setting};
+use crate::{cycles, databases, servers, setting, used_names};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench";
@@ -67,7 +67,7 @@ pub fn run(
     report(SETTING, format!("{setting} A disk sync takes {:.0} µs.", micros(sync)))?;
     report(ONE_NODE, format!("{}\n\n{hand_over}", tables.one_node))?;
     report(THREE_NODES, format!("{}\n\n{fail_over}", tables.three_nodes))?;
-    report(MEMORY, memory)?;
+    report(MEMORY, format!("{memory}\n{}", used_names::run(plan)?))?;
     let period = plan.period / SHORTER;
     report(DATABASES, on_own_thread(async || databases::rates(urls, plan.rounds, period).await)?)
 }

@@ -256,6 +256,10 @@ impl Lock {
     pub(crate) fn remember(&mut self, past: PastGrant) -> Option<Token> {
         let history = &mut self.cold_mut().history;
         let oldest = if history.len() == limits::HISTORY_MAX { history.pop_front() } else { None };
+        if history.is_empty() {
+            // Many names are used only once, and a push would reserve room for four entries.
+            history.reserve_exact(1);
+        }
         history.push_back(past);
         oldest.map(|oldest| oldest.token)
     }
