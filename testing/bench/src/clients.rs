@@ -53,7 +53,7 @@ pub struct ClientOptions {
 /// If a server does not start, a program fails, or the kernel cannot delay syncs.
 pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
     let peers = [setting::ETCD, setting::POSTGRES, setting::REDIS];
-    let setting = setting::describe(COMMAND, &peers, options.rounds());
+    let setting = setting::describe(COMMAND, server, &peers, options.rounds());
     let mut all = Vec::new();
     for &setup in options.setups.as_deref().unwrap_or(Setup::value_variants()) {
         for &language in options.languages.as_deref().unwrap_or(setup.languages()) {
@@ -66,7 +66,8 @@ pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
         std::fs::write(page::CHART, table::chart(&all)).map_err(BenchError::io(page::CHART))?;
         let text = format!("{}\n\n{setting}", table::languages(&all));
         page::fill(&Section { place: page::CLIENTS, text })?;
-        page::fill(&Section { place: page::HEADLINE, text: table::headline(&all) })?;
+        let text = format!("{}\n\n{setting}", table::headline(&all));
+        page::fill(&Section { place: page::HEADLINE, text })?;
     }
     Ok(())
 }

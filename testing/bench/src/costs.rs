@@ -28,7 +28,8 @@ use options::{COMMAND, Group, Kind};
 /// # Errors
 /// If a server fails, a page cannot be written, or a figure is above its ceiling.
 pub fn run(options: &Options) -> Result<(), Box<dyn Error>> {
-    let setting = setting::describe(COMMAND, &setting::DATABASES, options.rounds.into());
+    let setting =
+        setting::describe(COMMAND, &options.program, &setting::DATABASES, options.rounds.into());
     let mut figures = Vec::new();
     let outcome = measure_all(options, &mut figures);
     println!("{}", figures::as_text(&figures));

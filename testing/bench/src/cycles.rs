@@ -24,7 +24,10 @@ use turns::Turns;
 pub fn run(program: &Path, options: &CycleOptions) -> Result<(), BenchError> {
     let (rounds, period) = (options.rounds(), options.period);
     let turns = Turns { program, beside: &options.beside, rounds, period };
-    println!("{}", setting::describe(options::COMMAND, &[setting::ETCD, setting::REDIS], rounds));
+    println!(
+        "{}",
+        setting::describe(options::COMMAND, program, &[setting::ETCD, setting::REDIS], rounds)
+    );
     if options.two_keys {
         let (clients, mut loads) = (options.one_node_clients(), Vec::new());
         for delays in options.three_nodes_delays() {

@@ -34,7 +34,8 @@ struct Cost {
 /// If a server fails, or a holder loses its lock.
 pub fn run(plan: &Match, urls: &[String], holders: usize) -> Result<String, BenchError> {
     let (rounds, mut rows) = (plan.rounds.min(ROUNDS_MAX), Vec::new());
-    let setting = setting::describe("cargo xtask bench --idle", &[setting::POSTGRES], rounds);
+    let setting =
+        setting::describe("cargo xtask bench --idle", &plan.program, &[setting::POSTGRES], rounds);
     for url in std::iter::once(None).chain(urls.iter().map(|url| Some(url.as_str()))) {
         let driver = url.and_then(|url| url.split(':').next());
         let storage = markdown::database_name(driver.unwrap_or("built-in"));

@@ -59,7 +59,7 @@ pub fn run(
     report: impl Fn(&Section) -> Result<(), BenchError>,
 ) -> Result<(), BenchError> {
     let report = |place, text| report(&Section { place, text });
-    let setting = setting::describe(COMMAND, &setting::DATABASES, plan.rounds);
+    let setting = setting::describe(COMMAND, &plan.program, &setting::DATABASES, plan.rounds);
     let (memory, hand_over) = on_own_thread(async || memory_and_hand_over(plan).await)?;
     let fail_over = on_own_thread(async || kill_leaders(plan).await)?;
     let sync = floor::fdatasync(&temp_dir()).map_err(BenchError::io("measuring fdatasync"))?;

@@ -1,5 +1,7 @@
 //! Describes where and when the figures were measured. Without that they mean nothing.
 
+use std::ffi::OsStr;
+use std::path::Path;
 use std::process::Command;
 
 /// The name of a database, and the program that prints its version.
@@ -11,12 +13,18 @@ pub(crate) const POSTGRES: Versioned = ("PostgreSQL", "psql");
 pub(crate) const DATABASES: [Versioned; 4] = [ETCD, POSTGRES, REDIS, ("MariaDB", "mariadbd")];
 
 /// One sentence with the command, the date, the machine and the versions. Unknown parts are left out.
-pub(crate) fn describe(command: &str, databases: &[Versioned], rounds: usize) -> String {
+pub(crate) fn describe(
+    command: &str,
+    tenure: &Path,
+    databases: &[Versioned],
+    rounds: usize,
+) -> String {
     let date = said("date", &["--utc", "+%F"]).unwrap_or_else(|| "an unknown day".to_owned());
     let processors = std::thread::available_parallelism().map_or(0, usize::from);
     let model = processor_model().map_or(String::new(), |model| format!(" ({model})"));
     let machine = [Some(format!("{processors} processors{model}")), kernel(), load()];
-    let versions = databases.iter().map(|(name, program)| {
+    let databases = databases.iter().map(|(name, program)| (*name, Path::new(program)));
+    let versions = [("Tenure", tenure)].into_iter().chain(databases).map(|(name, program)| {
         Some(format!("{name} {}", version_number(&said(program, &["--version"])?)?))
     });
     let known: Vec<_> = machine.into_iter().chain(versions).flatten().collect();
@@ -24,7 +32,7 @@ pub(crate) fn describe(command: &str, databases: &[Versioned], rounds: usize) ->
 }
 
 /// The first line that a program prints.
-fn said(program: &str, arguments: &[&str]) -> Option<String> {
+fn said(program: impl AsRef<OsStr>, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).output().ok()?;
     String::from_utf8(output.stdout).ok()?.lines().next().map(str::to_owned)
 }
@@ -65,6 +73,6 @@ mod tests {
 
     #[test]
     fn this_machine_is_described() {
-        assert!(describe("bench", &[], 5).contains("processors"));
+        assert!(describe("bench", "missing".as_ref(), &[], 5).contains("processors"));
     }
 }
