@@ -13,7 +13,7 @@ use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::output::{self, Output};
 use crate::supervised_command::{self, SupervisedCommand, SupervisedJob};
-use crate::{acquire, grant_variables, local_time, sentinel};
+use crate::{acquire, grant_variables, local_time, watchdog};
 
 /// How much later a machine that lacks the program starts. Less than the 6 s by which `--every 1m` may be late.
 const MISSING_PROGRAM_DELAY: Duration = Duration::from_secs(5);
@@ -135,7 +135,7 @@ pub(crate) fn scheduled_at(grant: &Grant, zone: &str) -> Option<String> {
 /// Lets a machine that has the program take the run. The start still follows, so that the job is reported as failed
 /// if no machine has it.
 pub(crate) async fn delay_if_program_is_missing(program: &OsStr, out: &Output) {
-    if sentinel::is_executable(program) {
+    if watchdog::is_executable(program) {
         return;
     }
     if !out.quiet {

@@ -1,6 +1,6 @@
 //! The program `tenure`: a client for the shell that is built on the library, and the server (`commands::serve`).
 //!
-//! [`multicall`] first checks whether the executable was started as another program, such as the sentinel. Otherwise
+//! [`multicall`] first checks whether the executable was started as another program, such as the watchdog. Otherwise
 //! [`commands`] parses the command line, with the variables of [`flag_variables`], and calls one file of `commands/`. A
 //! client command gets its settings and its `Tenure` from a [`connection`], and prints through [`output`]. It never
 //! exits by itself: it returns a [`failure`], which is a message and an exit status.
@@ -8,9 +8,9 @@
 //! `lock`, `schedule`, `once` and `elect` take the same steps:
 //!
 //! 1. [`acquire`] waits for the grant, and reports the position in the queue.
-//! 2. [`supervised_command`] starts the [`sentinel`], a second process, which starts the user's command.
-//! 3. The library renews the grant. After each renewal, the sentinel gets a later deadline on the clock of [`boottime`].
-//! 4. If a deadline passes, the sentinel stops the command, even if this process is frozen or dead.
+//! 2. [`supervised_command`] starts the [`watchdog`], a second process, which starts the user's command.
+//! 3. The library renews the grant. After each renewal, the watchdog gets a later deadline on the clock of [`boottime`].
+//! 4. If a deadline passes, the watchdog stops the command, even if this process is frozen or dead.
 //! 5. When the command has ended, the grant is released and the session is closed.
 
 mod acquire;
@@ -32,10 +32,10 @@ mod multicall;
 mod output;
 mod parent_process;
 mod pending_file;
-mod sentinel;
 mod server_health;
 mod service_key;
 mod supervised_command;
+mod watchdog;
 
 // The allocator of glibc took a sixth of the server's CPU time, and that of musl is slower still. The feature `no_thp`
 // turns off huge pages, which waste an eighth of the memory with 100,000 locks.

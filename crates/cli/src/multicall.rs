@@ -1,11 +1,11 @@
 //! Other programs in the same executable, selected by its name or first argument: the internal commands of the
-//! sentinel and of shell completion, `server` (DoubleDutch's program) and `curl` (the health check in DoubleDutch's compose file).
+//! watchdog and of shell completion, `server` (DoubleDutch's program) and `curl` (the health check in DoubleDutch's compose file).
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
 use std::process::ExitCode;
 
-use crate::{lock_completion, sentinel};
+use crate::{lock_completion, watchdog};
 
 /// Runs another program, if this executable was called as one.
 pub(crate) fn run() -> Option<ExitCode> {
@@ -20,8 +20,8 @@ pub(crate) fn run() -> Option<ExitCode> {
     }
     let first: OsString = arguments.next()?;
     match first.to_str()? {
-        sentinel::SENTINEL => Some(sentinel::watch(arguments)),
-        sentinel::RUN => Some(sentinel::run(arguments)),
+        watchdog::WATCHDOG => Some(watchdog::watch(arguments)),
+        watchdog::RUN => Some(watchdog::run(arguments)),
         lock_completion::NAME => Some(lock_completion::print_names(arguments)),
         // DoubleDutch's arguments are not flags: `tenure doubledutch 8000 n NAME`.
         "doubledutch" => Some(crate::commands::doubledutch::run(arguments.collect())),

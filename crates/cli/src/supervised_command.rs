@@ -21,8 +21,8 @@ use crate::failure::{Exit, Failure};
 use crate::grant_variables;
 use crate::lease::raw_calls;
 use crate::output::{self, Output, messages};
-use crate::sentinel::{
-    Deadline, FromSentinel, Launch, Sentinel, SentinelOptions, ToSentinel, end_group,
+use crate::watchdog::{
+    Deadline, FromWatchdog, Launch, ToWatchdog, Watchdog, WatchdogOptions, end_group,
     explain_spawn_error, platform,
 };
 use foreground::Foreground;
@@ -32,12 +32,12 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
 /// A smaller change of the deadline is not sent.
 const DEADLINE_CHANGE_MIN: Duration = Duration::from_millis(2);
-/// How late the sentinel may report the end of the command. Then the wrapper ends the process group itself.
-const SENTINEL_DELAY_MAX: Duration = Duration::from_millis(100);
+/// How late the watchdog may report the end of the command. Then the wrapper ends the process group itself.
+const WATCHDOG_DELAY_MAX: Duration = Duration::from_millis(100);
 /// Checks for the end of a killed process group.
 const EXIT_CHECKS_MAX: u32 = 25;
-/// Consecutive checks that must find the sentinel late: a wrapper that was frozen has unread messages first.
-const SENTINEL_DELAYS_MAX: u32 = 2;
+/// Consecutive checks that must find the watchdog late: a wrapper that was frozen has unread messages first.
+const WATCHDOG_DELAYS_MAX: u32 = 2;
 /// How long after the validity of a grant the wrapper tries to give it up.
 const GIVE_UP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Signals that interrupt the run of a job. Many programs take SIGHUP as the order to reload, and continue.
@@ -143,7 +143,7 @@ pub(crate) async fn run_with_outcome(
     let foreground = if repeats { Foreground::on_demand() } else { Foreground::new() };
     let ends_at = task.at_most.map(|at_most| Boottime::now().plus(at_most));
     let deadline = deadline(&grant, &task, ends_at);
-    let options = SentinelOptions {
+    let options = WatchdogOptions {
         deadline,
         grace: task.grace,
         may_kill: task.may_kill(),
@@ -152,8 +152,8 @@ pub(crate) async fn run_with_outcome(
     };
     let launch = Launch { options, environment: environment(&grant, &task) };
     let cannot = |error| Failure::new(Exit::Given(126), explain_spawn_error(&error));
-    let sentinel = match Sentinel::start(launch) {
-        Ok(sentinel) => sentinel,
+    let watchdog = match Watchdog::start(launch) {
+        Ok(watchdog) => watchdog,
         Err(error) => {
             let outcome = CommandEnd::Exited(126).outcome();
             // The error of the start matters more than one of the release.
@@ -161,12 +161,12 @@ pub(crate) async fn run_with_outcome(
             return RunEnd { outcome, took: Duration::ZERO, status: Err(cannot(error)) };
         }
     };
-    signals.exclude(sentinel.pid());
+    signals.exclude(watchdog.pid());
     let name = messages::join_names(grant.tokens().keys());
     let mut run = Supervisor {
         grant,
         task,
-        sentinel,
+        watchdog,
         foreground,
         ends_at,
         sent_deadline: deadline,
@@ -224,8 +224,8 @@ fn validity(grant: &Grant) -> Duration {
 enum CommandEnd {
     Exited(i32),
     Signalled(i32),
-    /// The sentinel was killed, and the command with it.
-    SentinelKilled,
+    /// The watchdog was killed, and the command with it.
+    WatchdogKilled,
 }
 
 impl CommandEnd {
@@ -236,7 +236,7 @@ impl CommandEnd {
                 RunOutcome::Failed { exit_status: u8::try_from(status).ok(), detail: None }
             }
             CommandEnd::Signalled(signal) => RunOutcome::Stopped(format!("signal {signal}")),
-            CommandEnd::SentinelKilled => RunOutcome::Stopped("killed".to_owned()),
+            CommandEnd::WatchdogKilled => RunOutcome::Stopped("killed".to_owned()),
         }
     }
 }
@@ -245,15 +245,15 @@ impl CommandEnd {
 struct Supervisor<'a> {
     grant: Grant,
     task: SupervisedCommand,
-    sentinel: Sentinel,
+    watchdog: Watchdog,
     foreground: Foreground,
     ends_at: Option<Boottime>,
-    /// The last deadline sent to the sentinel.
+    /// The last deadline sent to the watchdog.
     sent_deadline: Deadline,
     name: String,
     out: &'a Output,
     lost: Option<Loss>,
-    /// Whether the sentinel has stopped the command.
+    /// Whether the watchdog has stopped the command.
     is_terminated: bool,
     /// The first of the [`INTERRUPTING_SIGNALS`] that was forwarded.
     interruption: Option<i32>,
@@ -261,7 +261,7 @@ struct Supervisor<'a> {
     in_jeopardy: bool,
     /// Whether the lock was recalled.
     recalled: bool,
-    /// Consecutive checks that found the sentinel late.
+    /// Consecutive checks that found the watchdog late.
     delays: u32,
 }
 
@@ -276,14 +276,14 @@ impl Supervisor<'_> {
         loop {
             tokio::select! {
                 biased;
-                message = self.sentinel.next() => match message {
-                    Some(FromSentinel::Exited(exit_status)) => return CommandEnd::Exited(exit_status),
-                    Some(FromSentinel::Signalled(signal)) => return CommandEnd::Signalled(signal),
-                    Some(FromSentinel::Stopped(signal)) => self.handle_stop(signal),
-                    Some(FromSentinel::Terminated | FromSentinel::Killed) => self.is_terminated = true,
-                    Some(FromSentinel::Left) => self.warn_of_survivors(),
-                    Some(FromSentinel::Started(_)) => {}
-                    None => return self.handle_lost_sentinel(),
+                message = self.watchdog.next() => match message {
+                    Some(FromWatchdog::Exited(exit_status)) => return CommandEnd::Exited(exit_status),
+                    Some(FromWatchdog::Signalled(signal)) => return CommandEnd::Signalled(signal),
+                    Some(FromWatchdog::Stopped(signal)) => self.handle_stop(signal),
+                    Some(FromWatchdog::Terminated | FromWatchdog::Killed) => self.is_terminated = true,
+                    Some(FromWatchdog::Left) => self.warn_of_survivors(),
+                    Some(FromWatchdog::Started(_)) => {}
+                    None => return self.handle_lost_watchdog(),
                 },
                 signal = signals.next() => self.forward_signal(signal),
                 loss = &mut lost, if self.lost.is_none() => self.handle_loss(loss),
@@ -295,7 +295,7 @@ impl Supervisor<'_> {
                     self.send_deadline();
                     self.warn_of_outage();
                     if self.is_overdue() {
-                        return self.handle_lost_sentinel();
+                        return self.handle_lost_watchdog();
                     }
                 }
             }
@@ -309,7 +309,7 @@ impl Supervisor<'_> {
         let next = deadline(&self.grant, &self.task, self.ends_at);
         if next.distance(&self.sent_deadline) >= DEADLINE_CHANGE_MIN {
             self.sent_deadline = next;
-            self.sentinel.send(ToSentinel::Deadline(next));
+            self.watchdog.send(ToWatchdog::Deadline(next));
         }
     }
 
@@ -339,7 +339,7 @@ impl Supervisor<'_> {
     fn handle_loss(&mut self, loss: Loss) {
         if self.task.kill {
             self.sent_deadline = self.sent_deadline.after_loss(Boottime::now(), self.task.grace);
-            self.sentinel.send(ToSentinel::Deadline(self.sent_deadline));
+            self.watchdog.send(ToWatchdog::Deadline(self.sent_deadline));
         } else {
             let why = messages::describe_loss(&loss.reason);
             output::print_message(&format!(
@@ -361,14 +361,14 @@ impl Supervisor<'_> {
             ));
         }
         if let Some(signal) = self.task.on_recall.filter(|_| is_first) {
-            self.sentinel.send(ToSentinel::Signal(signal.as_raw()));
+            self.watchdog.send(ToWatchdog::Signal(signal.as_raw()));
         }
     }
 
     /// Forwards a signal to the command.
     fn forward_signal(&mut self, signal: Signal) {
         if signal == Signal::CONT
-            && let Some(group) = self.sentinel.group()
+            && let Some(group) = self.watchdog.group()
         {
             self.foreground.resume(group);
         }
@@ -376,16 +376,16 @@ impl Supervisor<'_> {
         if INTERRUPTING_SIGNALS.contains(&signal) {
             self.interruption.get_or_insert(number);
         }
-        self.sentinel.send(if self.foreground.has_sent(signal) {
-            ToSentinel::GroupSignal(number)
+        self.watchdog.send(if self.foreground.has_sent(signal) {
+            ToWatchdog::GroupSignal(number)
         } else {
-            ToSentinel::Signal(number)
+            ToWatchdog::Signal(number)
         });
     }
 
     /// The command was stopped: it needs the terminal, or the user stopped the job (Ctrl-Z).
     fn handle_stop(&mut self, signal: i32) {
-        let Some(group) = self.sentinel.group() else { return };
+        let Some(group) = self.watchdog.group() else { return };
         let wants_terminal = signal == Signal::TTIN.as_raw() || signal == Signal::TTOU.as_raw();
         if !wants_terminal && signal != Signal::TSTP.as_raw() {
             // SIGSTOP is sent to the command alone, by someone who will continue it.
@@ -396,28 +396,28 @@ impl Supervisor<'_> {
             self.foreground.resume(group);
         }
         // The terminal stops the whole group, so the whole group continues.
-        self.sentinel.send(ToSentinel::GroupSignal(Signal::CONT.as_raw()));
+        self.watchdog.send(ToWatchdog::GroupSignal(Signal::CONT.as_raw()));
     }
 
-    /// Whether the sentinel should have ended the command by now.
+    /// Whether the watchdog should have ended the command by now.
     fn is_overdue(&mut self) -> bool {
-        let late = Boottime::now() > self.sent_deadline.kill_at.plus(SENTINEL_DELAY_MAX);
+        let late = Boottime::now() > self.sent_deadline.kill_at.plus(WATCHDOG_DELAY_MAX);
         self.delays = if late { self.delays + 1 } else { 0 };
-        self.delays >= SENTINEL_DELAYS_MAX
+        self.delays >= WATCHDOG_DELAYS_MAX
     }
 
-    /// Ends the group of a command whose sentinel is dead or frozen. Linux has killed its leader with the sentinel. (The
+    /// Ends the group of a command whose watchdog is dead or frozen. Linux has killed its leader with the watchdog. (The
     /// id could belong to another group only if it was reused within these microseconds.)
-    fn handle_lost_sentinel(&mut self) -> CommandEnd {
+    fn handle_lost_watchdog(&mut self) -> CommandEnd {
         let may_kill = self.task.may_kill();
-        if let Some(group) = self.sentinel.group().filter(|_| may_kill) {
+        if let Some(group) = self.watchdog.group().filter(|_| may_kill) {
             end_group(group);
-            // A frozen sentinel is still the parent of processes that left the group.
-            if let Some(sentinel) = self.sentinel.pid() {
-                platform().end_descendants(sentinel);
+            // A frozen watchdog is still the parent of processes that left the group.
+            if let Some(watchdog) = self.watchdog.pid() {
+                platform().end_descendants(watchdog);
             }
         }
-        CommandEnd::SentinelKilled
+        CommandEnd::WatchdogKilled
     }
 
     fn outcome(&self, ended: CommandEnd) -> RunOutcome {
@@ -435,11 +435,11 @@ impl Supervisor<'_> {
         tenure: &Tenure,
         signals: &mut Signals,
     ) -> Result<u8, Failure> {
-        let (group, outcome) = (self.sentinel.group(), self.outcome(ended));
+        let (group, outcome) = (self.watchdog.group(), self.outcome(ended));
         if let Some(group) = group {
             self.foreground.take_back(group);
         }
-        self.sentinel.end();
+        self.watchdog.end();
         signals.exclude(None);
         let name = &self.name;
         let lost =
@@ -449,7 +449,7 @@ impl Supervisor<'_> {
                 return Err(Failure::silent(Exit::Lost));
             }
             let is_late = matches!(loss.reason, LossReason::Unreachable | LossReason::Expired);
-            // The sentinel would have stopped the command in time, so it had ended before; only this process, which was
+            // The watchdog would have stopped the command in time, so it had ended before; only this process, which was
             // stopped itself, learned of it late.
             if is_late && !self.is_terminated && matches!(ended, CommandEnd::Exited(_)) {
                 // The grant is lost, so this reports the outcome in the background.
@@ -527,8 +527,8 @@ fn exit_status(ended: CommandEnd) -> Result<u8, Failure> {
     match ended {
         CommandEnd::Exited(exit_status) => Ok(u8::try_from(exit_status).unwrap_or(u8::MAX)),
         CommandEnd::Signalled(signal) => Ok(u8::try_from(128 + signal).unwrap_or(u8::MAX)),
-        CommandEnd::SentinelKilled => {
-            let message = "the command's sentinel was killed; command stopped";
+        CommandEnd::WatchdogKilled => {
+            let message = "the command's watchdog was killed; command stopped";
             Err(Failure::new(Exit::Given(128 + 9), message))
         }
     }

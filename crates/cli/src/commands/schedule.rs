@@ -15,7 +15,7 @@ use crate::arguments::{self, Global};
 use crate::failure::{Exit, Failure};
 use crate::job_options::{self, JobOptions};
 use crate::output::{self, Output};
-use crate::{local_time, sentinel};
+use crate::{local_time, watchdog};
 use journal::reword;
 use scheduler::Job;
 
@@ -122,7 +122,7 @@ fn check_run(command: &[OsString], options: &JobOptions) -> Result<(), Failure> 
     let Some(program) = command.first() else {
         return Err(Failure::usage(format!("no command to run: put it after --, as in {EXAMPLE}")));
     };
-    if !sentinel::is_executable(program) {
+    if !watchdog::is_executable(program) {
         let shown = program.to_string_lossy();
         let advice = if shown.contains([' ', '=']) || shown == "cd" {
             " (for a shell line: -- sh -c 'LINE')"

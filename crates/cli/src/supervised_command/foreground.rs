@@ -4,7 +4,7 @@ use rustix::process::{Pid, Signal, getpgrp, getsid, kill_current_process_group};
 
 use super::signals::stop_this_process;
 use crate::output::terminal::Terminal;
-use crate::sentinel::platform;
+use crate::watchdog::platform;
 
 /// The terminal, and whether the command was in its foreground.
 pub(super) struct Foreground {

@@ -7,7 +7,7 @@ use rustix::process::{Pid, Signal, getpid, kill_process};
 use tokio::signal::unix::{self, SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::sentinel::{FORWARDED_SIGNALS, TERMINATING_SIGNALS, platform};
+use crate::watchdog::{FORWARDED_SIGNALS, TERMINATING_SIGNALS, platform};
 
 /// Most signals that wait to be handled. More of them would add nothing new.
 const PENDING_MAX: usize = 16;

@@ -70,7 +70,7 @@ fn signal_ends_the_wait_for_a_release() {
     assert_eq!(job.line(), "on");
     server.kill();
     job.write("\n");
-    eventually("the command and its sentinel are gone", || {
+    eventually("the command and its watchdog are gone", || {
         children(job.id()).into_iter().all(|child| !is_running(child))
     });
     eventually("it ends long before its TTL", || {

@@ -124,7 +124,7 @@ fn background_jobs_end_when_the_wrapper_is_killed() {
 }
 
 #[test]
-fn background_jobs_end_when_the_sentinel_is_frozen() {
+fn background_jobs_end_when_the_watchdog_is_frozen() {
     let server = Server::start();
     let (wrapper, writer) = bash(&server, &SHORT_TTL, JOB);
     kill(children(wrapper.id())[0], Signal::STOP);
@@ -134,34 +134,34 @@ fn background_jobs_end_when_the_sentinel_is_frozen() {
 }
 
 #[test]
-pub(crate) fn command_ends_when_its_sentinel_is_killed() {
+pub(crate) fn command_ends_when_its_watchdog_is_killed() {
     let server = Server::start();
     let (wrapper, command) = holder(&server, &[], PATIENT);
-    let sentinel = children(wrapper.id())[0];
-    assert_ne!(sentinel, command);
-    kill(sentinel, Signal::KILL);
+    let watchdog = children(wrapper.id())[0];
+    assert_ne!(watchdog, command);
+    kill(watchdog, Signal::KILL);
     let done = wrapper.end();
     assert_eq!(done.code, 137, "{}", done.stderr);
-    assert!(done.stderr.contains("sentinel"), "{}", done.stderr);
+    assert!(done.stderr.contains("watchdog"), "{}", done.stderr);
     assert!(!is_running(command));
     eventually("its group is gone", || members(command).is_empty());
     assert_eq!(run(&mut server.tenure(["-q", "who", "deploy"])).code, 1, "deploy is free");
 }
 
 #[test]
-fn command_ends_when_its_sentinel_is_killed_and_the_wrapper_frozen() {
+fn command_ends_when_its_watchdog_is_killed_and_the_wrapper_frozen() {
     let server = Server::start();
     let (wrapper, command) = holder(&server, &["--ttl", "1h"], PATIENT);
-    let sentinel = children(wrapper.id())[0];
+    let watchdog = children(wrapper.id())[0];
     wrapper.signal(Signal::STOP);
-    kill(sentinel, Signal::KILL);
+    kill(watchdog, Signal::KILL);
     eventually("the command is gone", || !is_running(command));
     // The wrapper would have ended the rest of the group.
     members(command).into_iter().for_each(|left| kill(left, Signal::KILL));
 }
 
 #[test]
-pub(crate) fn command_of_a_lost_lock_ends_when_the_sentinel_is_frozen() {
+pub(crate) fn command_of_a_lost_lock_ends_when_the_watchdog_is_frozen() {
     let server = Server::start();
     let (wrapper, command) = holder(&server, &SHORT_TTL, PATIENT);
     kill(children(wrapper.id())[0], Signal::STOP);
@@ -261,25 +261,25 @@ pub(crate) fn no_kill_reports_the_loss_and_keeps_the_command() {
 }
 
 #[test]
-pub(crate) fn signals_to_the_sentinel_reach_the_command() {
+pub(crate) fn signals_to_the_watchdog_reach_the_command() {
     let server = Server::start();
     let script = "trap 'echo heard; exit 0' USR1; echo $$; while :; do sleep 0.01; done";
     let (mut wrapper, command) = holder(&server, &[], script);
-    let sentinel = children(wrapper.id())[0];
-    assert_ne!(sentinel, command);
-    kill(sentinel, Signal::USR1);
+    let watchdog = children(wrapper.id())[0];
+    assert_ne!(watchdog, command);
+    kill(watchdog, Signal::USR1);
     assert_eq!(wrapper.line(), "heard");
     assert_eq!(wrapper.end().code, 0);
 }
 
 #[test]
-fn sentinel_reaps_orphans() {
+fn watchdog_reaps_orphans() {
     let server = Server::start();
     // Each of them loses its parent while it runs.
     let script = "for i in 1 2 3 4 5; do (sleep 0.1 &); done; echo $$; read line";
     let (mut wrapper, command) = holder(&server, &[], script);
-    let sentinel = children(wrapper.id())[0];
-    eventually("only the command is left", || children(sentinel) == [command]);
+    let watchdog = children(wrapper.id())[0];
+    eventually("only the command is left", || children(watchdog) == [command]);
     wrapper.write("\n");
     assert_eq!(wrapper.end().code, 0);
 }
@@ -330,8 +330,8 @@ fn leftovers_of_a_killed_command_end_before_the_next_grant() {
     let server = Server::start();
     let (mut wrapper, writer) = bash(&server, &SHORT_GRACE, JOB);
     assert!(wrapper.line().is_empty(), "the writer writes");
-    let sentinel = children(wrapper.id())[0];
-    kill(children(sentinel)[0], Signal::KILL);
+    let watchdog = children(wrapper.id())[0];
+    kill(children(watchdog)[0], Signal::KILL);
     next_holder_writes(&server);
     assert!(!is_running(writer));
     assert_fenced(&server);

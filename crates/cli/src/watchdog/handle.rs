@@ -1,4 +1,4 @@
-//! The wrapper's side: starts the sentinel and exchanges messages with it.
+//! The wrapper's side: starts the watchdog and exchanges messages with it.
 
 use std::ffi::OsString;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -18,25 +18,26 @@ use tokio::io::{AsyncBufReadExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 
-use super::options::SentinelOptions;
+use super::options::WatchdogOptions;
 use super::platform;
-use super::protocol::{FromSentinel, ToSentinel};
+use super::protocol::{FromWatchdog, ToWatchdog};
 
-/// Name of the internal command.
+/// Name of the internal command. It must not change: except on Linux, a running program starts its watchdog from the
+/// path of its executable, which an upgrade may have replaced.
 pub(crate) const NAME: &str = "__sentinel";
 /// Room for one file descriptor.
 const ANCILLARY_BYTES: usize = 64;
 
 /// What to start, and the variables to add to its environment.
 pub(crate) struct Launch {
-    /// Options of the sentinel.
-    pub(crate) options: SentinelOptions,
+    /// Options of the watchdog.
+    pub(crate) options: WatchdogOptions,
     /// Variables for the command; `None` removes an inherited one.
     pub(crate) environment: Vec<(&'static str, Option<OsString>)>,
 }
 
-/// A running sentinel.
-pub(crate) struct Sentinel {
+/// A running watchdog.
+pub(crate) struct Watchdog {
     process: Child,
     lines: Lines<BufReader<OwnedReadHalf>>,
     socket: OwnedWriteHalf,
@@ -44,8 +45,8 @@ pub(crate) struct Sentinel {
     group: Option<Pid>,
 }
 
-impl Sentinel {
-    /// Starts the sentinel, which starts the command with our standard input, output and error.
+impl Watchdog {
+    /// Starts the watchdog, which starts the command with our standard input, output and error.
     pub(crate) fn start(launch: Launch) -> io::Result<Self> {
         let (ours, theirs) = BlockingStream::pair()?;
         let mut command = Command::new(platform().own_executable()?);
@@ -62,29 +63,29 @@ impl Sentinel {
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .process_group(0)
             .spawn()?;
-        // Closes our copy of the sentinel's end.
+        // Closes our copy of the watchdog's end.
         drop(command);
         send_input(&ours)?;
         ours.set_nonblocking(true)?;
         let (reading, socket) = UnixStream::from_std(ours)?.into_split();
-        Ok(Sentinel { process, lines: BufReader::new(reading).lines(), socket, group: None })
+        Ok(Watchdog { process, lines: BufReader::new(reading).lines(), socket, group: None })
     }
 
-    /// The next message; `None` once the sentinel is gone. Cancel-safe.
-    pub(crate) async fn next(&mut self) -> Option<FromSentinel> {
+    /// The next message; `None` once the watchdog is gone. Cancel-safe.
+    pub(crate) async fn next(&mut self) -> Option<FromWatchdog> {
         loop {
             let line = self.lines.next_line().await.ok()??;
             let Ok(message) = line.parse() else { continue };
-            if let FromSentinel::Started(pid) = message {
+            if let FromWatchdog::Started(pid) = message {
                 self.group = Pid::from_raw(pid);
             }
             return Some(message);
         }
     }
 
-    /// Sends a message, or drops it if the socket is full. The socket holds hundreds of messages, so the sentinel is
+    /// Sends a message, or drops it if the socket is full. The socket holds hundreds of messages, so the watchdog is
     /// frozen then, which the caller notices by the command's deadline.
-    pub(crate) fn send(&self, what: ToSentinel) {
+    pub(crate) fn send(&self, what: ToWatchdog) {
         let _ = self.socket.try_write(format!("{what}\n").as_bytes());
     }
 
@@ -93,12 +94,12 @@ impl Sentinel {
         self.group
     }
 
-    /// The process of the sentinel.
+    /// The process of the watchdog.
     pub(crate) fn pid(&self) -> Option<Pid> {
         Pid::from_raw(self.process.id().cast_signed())
     }
 
-    /// Ends and reaps the sentinel.
+    /// Ends and reaps the watchdog.
     pub(crate) fn end(mut self) {
         // It has sent its last message, or it is stuck.
         let _ = self.process.kill();
@@ -106,7 +107,7 @@ impl Sentinel {
     }
 }
 
-/// Sends our standard input over the socket, because the sentinel's own standard input is that socket.
+/// Sends our standard input over the socket, because the watchdog's own standard input is that socket.
 fn send_input(socket: &BlockingStream) -> io::Result<()> {
     let input = io::stdin();
     let descriptors = [input.as_fd()];

@@ -1,6 +1,6 @@
 //! Supervision with POSIX calls only, for macOS: the command is its process group.
 //!
-//! Processes that leave the group are not found. If the sentinel is killed, only the wrapper ends the command.
+//! Processes that leave the group are not found. If the watchdog is killed, only the wrapper ends the command.
 
 use std::io::{self, Read, Write};
 use std::os::fd::{AsFd, BorrowedFd};

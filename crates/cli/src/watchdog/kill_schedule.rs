@@ -65,7 +65,7 @@ const EXIT_DELAY_MAX: Duration = Duration::from_millis(500);
 pub(crate) struct KillSchedule {
     /// How long the lock is valid, as sent by the wrapper.
     promised: Deadline,
-    /// Set when the sentinel decides to end the command; no renewal moves it.
+    /// Set when the watchdog decides to end the command; no renewal moves it.
     decided: Deadline,
     phase: Phase,
 }

@@ -1,4 +1,4 @@
-//! Options of the sentinel.
+//! Options of the watchdog.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::kill_schedule::Deadline;
 use crate::boottime::Boottime;
 
-/// The sentinel's arguments, between its name and the command.
+/// The watchdog's arguments, between its name and the command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SentinelOptions {
+pub(crate) struct WatchdogOptions {
     /// Deadline of the command until a message changes it.
     pub(crate) deadline: Deadline,
     /// Time between SIGTERM and SIGKILL if the wrapper is gone.
@@ -21,7 +21,7 @@ pub(crate) struct SentinelOptions {
     pub(crate) command: Vec<OsString>,
 }
 
-impl SentinelOptions {
+impl WatchdogOptions {
     /// As arguments.
     pub(crate) fn write(&self) -> Vec<OsString> {
         let word = |yes: bool, yes_word: &str, no_word: &str| {
@@ -48,7 +48,7 @@ impl SentinelOptions {
         let foreground = arguments.next()? == "foreground";
         let command: Vec<_> = arguments.collect();
         let deadline = Deadline { terminate_at, kill_at };
-        (!command.is_empty()).then_some(SentinelOptions {
+        (!command.is_empty()).then_some(WatchdogOptions {
             deadline,
             grace,
             may_kill,
@@ -64,19 +64,19 @@ mod tests {
 
     #[test]
     fn options_round_trip() {
-        let options = SentinelOptions {
+        let options = WatchdogOptions {
             deadline: Deadline { terminate_at: Boottime::from_nanos(5), kill_at: Boottime::NEVER },
             grace: Duration::from_millis(1500),
             may_kill: true,
             foreground: false,
             command: vec!["a b".into(), "--".into(), "-x".into()],
         };
-        assert_eq!(SentinelOptions::read(options.write().into_iter()), Some(options));
+        assert_eq!(WatchdogOptions::read(options.write().into_iter()), Some(options));
     }
 
     #[test]
     fn missing_command_is_rejected() {
         let words = ["1", "2", "3", "kill", "background"];
-        assert_eq!(SentinelOptions::read(words.iter().map(Into::into)), None);
+        assert_eq!(WatchdogOptions::read(words.iter().map(Into::into)), None);
     }
 }

@@ -1,16 +1,16 @@
-//! The sentinel: a watchdog process that is the parent of the command and knows its deadline.
+//! The watchdog: a process that is the parent of the command and knows its deadline.
 //!
-//! The wrapper, which holds the lock, may be killed, frozen or starved. The sentinel only waits, so it ends the command
+//! The wrapper, which holds the lock, may be killed, frozen or starved. The watchdog only waits, so it ends the command
 //! in time even then. Three processes run:
 //!
 //! ```text
-//! tenure lock …        the wrapper: holds the lock, sends each new deadline to the sentinel over a socket
+//! tenure lock …        the wrapper: holds the lock, sends each new deadline to the watchdog over a socket
 //!   tenure __sentinel  its own process group, so that Ctrl-C and Ctrl-Z do not reach it
 //!     CMD …            the leader of a third group; first a moment of `tenure __run`, which on Linux has the
-//!                      kernel kill it when the sentinel dies, enters the foreground if it may, and becomes CMD
+//!                      kernel kill it when the watchdog dies, enters the foreground if it may, and becomes CMD
 //! ```
 //!
-//! The end of the socket shows the sentinel that the wrapper has died. What differs between Linux and other systems is
+//! The end of the socket shows the watchdog that the wrapper has died. What differs between Linux and other systems is
 //! behind [`Platform`].
 
 #[cfg(target_os = "linux")]
@@ -29,11 +29,11 @@ mod runner;
 
 pub(crate) use exec_error::{explain_spawn_error, is_executable};
 pub(crate) use group::{FORWARDED_SIGNALS, TERMINATING_SIGNALS, end_group};
-pub(crate) use handle::{Launch, NAME as SENTINEL, Sentinel};
+pub(crate) use handle::{Launch, NAME as WATCHDOG, Watchdog};
 pub(crate) use kill_schedule::Deadline;
-pub(crate) use options::SentinelOptions;
+pub(crate) use options::WatchdogOptions;
 pub(crate) use platform::platform;
-pub(crate) use protocol::{FromSentinel, ToSentinel};
+pub(crate) use protocol::{FromWatchdog, ToWatchdog};
 pub(crate) use runner::{NAME as RUN, run};
 
 use std::io::{self, ErrorKind, Read, Write};
@@ -54,13 +54,13 @@ const GROUP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Longest message of the wrapper.
 const LINE_BYTES_MAX: usize = 256;
 
-/// Runs the sentinel. It reports to the wrapper over the socket on standard input; its exit code is not used.
+/// Runs the watchdog. It reports to the wrapper over the socket on standard input; its exit code is not used.
 pub(crate) fn watch(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
-    let Some(options) = SentinelOptions::read(arguments) else {
+    let Some(options) = WatchdogOptions::read(arguments) else {
         eprintln!("tenure: this is an internal command; use tenure lock");
         return ExitCode::from(64);
     };
-    match SentinelLoop::start(&options).and_then(|mut watch| watch.run()) {
+    match WatchdogLoop::start(&options).and_then(|mut watch| watch.run()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("tenure: the command cannot be watched: {error}");
@@ -69,8 +69,8 @@ pub(crate) fn watch(arguments: impl Iterator<Item = std::ffi::OsString>) -> Exit
     }
 }
 
-/// State of the sentinel's loop.
-struct SentinelLoop {
+/// State of the watchdog's loop.
+struct WatchdogLoop {
     platform: &'static dyn Platform,
     /// Does not block.
     socket: UnixStream,
@@ -90,8 +90,8 @@ struct SentinelLoop {
     may_kill: bool,
 }
 
-impl SentinelLoop {
-    fn start(options: &SentinelOptions) -> io::Result<Self> {
+impl WatchdogLoop {
+    fn start(options: &WatchdogOptions) -> io::Result<Self> {
         let platform = platform();
         signal_set().thread_block()?;
         let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
@@ -102,7 +102,7 @@ impl SentinelLoop {
         }
         let command = runner::start(options, input)?;
         let events = platform.events().inspect_err(|_| end_group(command))?;
-        let watch = SentinelLoop {
+        let watch = WatchdogLoop {
             platform,
             socket,
             wrapper_lives: true,
@@ -115,7 +115,7 @@ impl SentinelLoop {
             grace: options.grace,
             may_kill: options.may_kill,
         };
-        watch.send_message(FromSentinel::Started(command.as_raw_nonzero().get()));
+        watch.send_message(FromWatchdog::Started(command.as_raw_nonzero().get()));
         Ok(watch)
     }
 
@@ -138,7 +138,7 @@ impl SentinelLoop {
         while let Some(act) = self.schedule.due(Boottime::now()) {
             match act {
                 KillStep::Terminate => {
-                    self.send_unless_ended(FromSentinel::Terminated);
+                    self.send_unless_ended(FromWatchdog::Terminated);
                     self.signal_group(Signal::TERM);
                     // A stopped group would not handle SIGTERM otherwise.
                     self.signal_group(Signal::CONT);
@@ -148,7 +148,7 @@ impl SentinelLoop {
                     }
                 }
                 KillStep::Kill => {
-                    self.send_unless_ended(FromSentinel::Killed);
+                    self.send_unless_ended(FromWatchdog::Killed);
                     self.signal_group(Signal::KILL);
                 }
             }
@@ -165,7 +165,7 @@ impl SentinelLoop {
         self.ended = loop {
             match self.platform.next_change(self.command)? {
                 Some(ProcessChange::Stopped(signal)) => {
-                    self.send_message(FromSentinel::Stopped(signal))
+                    self.send_message(FromWatchdog::Stopped(signal))
                 }
                 Some(ProcessChange::Ended(status)) => break Some(status),
                 None => break None,
@@ -195,7 +195,7 @@ impl SentinelLoop {
             && (self.platform.has_survivors(self.command)
                 || self.platform.has_descendants(getpid()))
         {
-            self.send_message(FromSentinel::Left);
+            self.send_message(FromWatchdog::Left);
         }
         in_vain
     }
@@ -209,7 +209,7 @@ impl SentinelLoop {
         self.events.wait(self.wrapper_lives.then(|| self.socket.as_fd()), until)
     }
 
-    /// Forwards signals to the sentinel, which are meant for the command.
+    /// Forwards signals to the watchdog, which are meant for the command.
     fn forward_signals(&mut self) {
         while let Some(number) = self.events.take_signal() {
             if number == Signal::CHILD.as_raw() {
@@ -246,15 +246,15 @@ impl SentinelLoop {
             let line = std::mem::take(&mut self.partial_line);
             let message = std::str::from_utf8(&line).ok().and_then(|line| line.parse().ok());
             match message {
-                Some(ToSentinel::Deadline(deadline)) if self.may_kill => {
+                Some(ToWatchdog::Deadline(deadline)) if self.may_kill => {
                     self.schedule.set(deadline)
                 }
-                Some(ToSentinel::Signal(number)) => {
+                Some(ToWatchdog::Signal(number)) => {
                     if let Some(signal) = Signal::from_named_raw(number) {
                         self.forward(signal);
                     }
                 }
-                Some(ToSentinel::GroupSignal(number)) => {
+                Some(ToWatchdog::GroupSignal(number)) => {
                     if let Some(signal) = Signal::from_named_raw(number) {
                         self.note_terminating_signal(signal);
                         self.signal_group(signal);
@@ -293,19 +293,19 @@ impl SentinelLoop {
     }
 
     /// Steps that affect only what the command left behind are not reported.
-    fn send_unless_ended(&self, what: FromSentinel) {
+    fn send_unless_ended(&self, what: FromWatchdog) {
         if self.ended.is_none() {
             self.send_message(what);
         }
     }
 
-    /// Sends a message, or drops it if the wrapper does not read: it must not block the sentinel.
-    fn send_message(&self, what: FromSentinel) {
+    /// Sends a message, or drops it if the wrapper does not read: it must not block the watchdog.
+    fn send_message(&self, what: FromWatchdog) {
         let _ = (&self.socket).write_all(format!("{what}\n").as_bytes());
     }
 
     /// Sends the last message, which may block. It fails only if the wrapper is gone.
-    fn send_final(&self, what: FromSentinel) {
+    fn send_final(&self, what: FromWatchdog) {
         let _ = self.socket.set_nonblocking(false);
         self.send_message(what);
     }

@@ -3,7 +3,7 @@
 use nix::sys::signal::{SigSet, Signal as Named};
 use rustix::process::{Pid, Signal, kill_process_group};
 
-use super::protocol::FromSentinel;
+use super::protocol::FromWatchdog;
 
 /// Signals that are forwarded to the command.
 pub(crate) const FORWARDED_SIGNALS: [Signal; 9] = [
@@ -40,16 +40,16 @@ pub(crate) enum ProcessChange {
     Ended(ExitStatus),
 }
 
-impl From<ExitStatus> for FromSentinel {
+impl From<ExitStatus> for FromWatchdog {
     fn from(status: ExitStatus) -> Self {
         match status {
-            ExitStatus::Exited(code) => FromSentinel::Exited(code),
-            ExitStatus::Signalled(signal) => FromSentinel::Signalled(signal),
+            ExitStatus::Exited(code) => FromWatchdog::Exited(code),
+            ExitStatus::Signalled(signal) => FromWatchdog::Signalled(signal),
         }
     }
 }
 
-/// Signals that the sentinel blocks, so that none ends it by accident. The command gets them unblocked.
+/// Signals that the watchdog blocks, so that none ends it by accident. The command gets them unblocked.
 pub(super) fn signal_set() -> SigSet {
     let named = [
         Named::SIGCHLD,
@@ -67,7 +67,7 @@ pub(super) fn signal_set() -> SigSet {
     SigSet::from_iter(named)
 }
 
-/// Kills a process group; for the wrapper, if the sentinel is gone.
+/// Kills a process group; for the wrapper, if the watchdog is gone.
 pub(crate) fn end_group(group: Pid) {
     // Fails only if the group is gone already.
     let _ = kill_process_group(group, Signal::KILL);

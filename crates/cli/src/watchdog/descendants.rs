@@ -1,6 +1,6 @@
 //! All descendants of a process, whatever their process group or session.
 //!
-//! The sentinel is a subreaper: a process that loses its parent becomes a child of the sentinel and not of process 1.
+//! The watchdog is a subreaper: a process that loses its parent becomes a child of the watchdog and not of process 1.
 //! So every process that the command starts, daemons included, is found through the parents in /proc.
 
 use std::collections::{HashMap, HashSet};

@@ -1,4 +1,4 @@
-//! Supervision on Linux: it finds all descendants of the command, and the kernel kills the command with its sentinel.
+//! Supervision on Linux: it finds all descendants of the command, and the kernel kills the command with its watchdog.
 //!
 //! The leader of the command's group is reaped last, so that its process id is not reused while signals are sent to
 //! the group.

@@ -1,4 +1,4 @@
-//! The moment between the sentinel and the command: `tenure __run` arranges the new process from inside and becomes
+//! The moment between the watchdog and the command: `tenure __run` arranges the new process from inside and becomes
 //! the command. This avoids code between fork and exec.
 
 use std::ffi::OsString;
@@ -11,14 +11,14 @@ use rustix::process::{Pid, getpgrp, getpid, getppid};
 use rustix::termios::tcsetpgrp;
 
 use super::group::signal_set;
-use super::options::SentinelOptions;
+use super::options::WatchdogOptions;
 use super::{exec_error, platform};
 
 /// The name of the inner command.
 pub(crate) const NAME: &str = "__run";
 
 /// Starts the command as the leader of a group of its own.
-pub(super) fn start(options: &SentinelOptions, input: OwnedFd) -> io::Result<Pid> {
+pub(super) fn start(options: &WatchdogOptions, input: OwnedFd) -> io::Result<Pid> {
     let parent = getpid().as_raw_nonzero().to_string();
     let mut process = Command::new(platform().own_executable()?);
     process
@@ -44,7 +44,7 @@ pub(crate) fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
         return ExitCode::from(64);
     };
     if may_kill {
-        // Without this a killed sentinel would leave the command running unwatched.
+        // Without this a killed watchdog would leave the command running unwatched.
         let requested = platform().end_with_parent();
         let orphaned = getppid().map(|pid| pid.as_raw_nonzero().get()) != parent;
         if requested.is_err() || orphaned {
@@ -52,7 +52,7 @@ pub(crate) fn run(mut arguments: impl Iterator<Item = OsString>) -> ExitCode {
         }
     }
     if foreground {
-        // SIGTTOU is still blocked, as the sentinel left it. A terminal that went away meanwhile is no reason not to run.
+        // SIGTTOU is still blocked, as the watchdog left it. A terminal that went away meanwhile is no reason not to run.
         if let Ok(terminal) = std::fs::File::open("/dev/tty") {
             let _ = tcsetpgrp(&terminal, getpgrp());
         }

@@ -1,4 +1,4 @@
-//! The messages between wrapper and sentinel: one line each, over a socket of their own.
+//! The messages between wrapper and watchdog: one line each, over a socket of their own.
 
 use std::fmt;
 use std::str::{FromStr, SplitAsciiWhitespace};
@@ -12,7 +12,7 @@ pub(crate) struct ParseError;
 
 /// A message of the wrapper.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ToSentinel {
+pub(crate) enum ToWatchdog {
     /// The new deadline of the command.
     Deadline(Deadline),
     /// Pass this signal to the command.
@@ -21,9 +21,9 @@ pub(crate) enum ToSentinel {
     GroupSignal(i32),
 }
 
-/// A message of the sentinel.
+/// A message of the watchdog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum FromSentinel {
+pub(crate) enum FromWatchdog {
     /// The command runs, under this process id, which is also that of its group.
     Started(i32),
     /// The command was stopped by this signal and may go on later.
@@ -40,34 +40,34 @@ pub(crate) enum FromSentinel {
     Signalled(i32),
 }
 
-impl fmt::Display for ToSentinel {
+impl fmt::Display for ToWatchdog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            ToSentinel::Deadline(deadline) => {
+            ToWatchdog::Deadline(deadline) => {
                 let (terminate, kill) = (deadline.terminate_at, deadline.kill_at);
                 write!(f, "deadline {} {}", terminate.as_nanos(), kill.as_nanos())
             }
-            ToSentinel::Signal(number) => write!(f, "signal {number}"),
-            ToSentinel::GroupSignal(number) => write!(f, "group-signal {number}"),
+            ToWatchdog::Signal(number) => write!(f, "signal {number}"),
+            ToWatchdog::GroupSignal(number) => write!(f, "group-signal {number}"),
         }
     }
 }
 
-impl fmt::Display for FromSentinel {
+impl fmt::Display for FromWatchdog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FromSentinel::Started(pid) => write!(f, "started {pid}"),
-            FromSentinel::Stopped(signal) => write!(f, "stopped {signal}"),
-            FromSentinel::Terminated => f.write_str("terminated"),
-            FromSentinel::Killed => f.write_str("killed"),
-            FromSentinel::Left => f.write_str("left"),
-            FromSentinel::Exited(status) => write!(f, "exited {status}"),
-            FromSentinel::Signalled(signal) => write!(f, "signalled {signal}"),
+            FromWatchdog::Started(pid) => write!(f, "started {pid}"),
+            FromWatchdog::Stopped(signal) => write!(f, "stopped {signal}"),
+            FromWatchdog::Terminated => f.write_str("terminated"),
+            FromWatchdog::Killed => f.write_str("killed"),
+            FromWatchdog::Left => f.write_str("left"),
+            FromWatchdog::Exited(status) => write!(f, "exited {status}"),
+            FromWatchdog::Signalled(signal) => write!(f, "signalled {signal}"),
         }
     }
 }
 
-impl FromStr for ToSentinel {
+impl FromStr for ToWatchdog {
     type Err = ParseError;
 
     fn from_str(line: &str) -> Result<Self, ParseError> {
@@ -76,29 +76,29 @@ impl FromStr for ToSentinel {
             Some("deadline") => {
                 let terminate_at = Boottime::from_nanos(number(&mut words)?);
                 let kill_at = Boottime::from_nanos(number(&mut words)?);
-                ToSentinel::Deadline(Deadline { terminate_at, kill_at })
+                ToWatchdog::Deadline(Deadline { terminate_at, kill_at })
             }
-            Some("signal") => ToSentinel::Signal(number(&mut words)?),
-            Some("group-signal") => ToSentinel::GroupSignal(number(&mut words)?),
+            Some("signal") => ToWatchdog::Signal(number(&mut words)?),
+            Some("group-signal") => ToWatchdog::GroupSignal(number(&mut words)?),
             _ => return Err(ParseError),
         };
         words.next().map_or(Ok(message), |_| Err(ParseError))
     }
 }
 
-impl FromStr for FromSentinel {
+impl FromStr for FromWatchdog {
     type Err = ParseError;
 
     fn from_str(line: &str) -> Result<Self, ParseError> {
         let mut words = line.split_ascii_whitespace();
         let message = match words.next() {
-            Some("started") => FromSentinel::Started(number(&mut words)?),
-            Some("stopped") => FromSentinel::Stopped(number(&mut words)?),
-            Some("terminated") => FromSentinel::Terminated,
-            Some("killed") => FromSentinel::Killed,
-            Some("left") => FromSentinel::Left,
-            Some("exited") => FromSentinel::Exited(number(&mut words)?),
-            Some("signalled") => FromSentinel::Signalled(number(&mut words)?),
+            Some("started") => FromWatchdog::Started(number(&mut words)?),
+            Some("stopped") => FromWatchdog::Stopped(number(&mut words)?),
+            Some("terminated") => FromWatchdog::Terminated,
+            Some("killed") => FromWatchdog::Killed,
+            Some("left") => FromWatchdog::Left,
+            Some("exited") => FromWatchdog::Exited(number(&mut words)?),
+            Some("signalled") => FromWatchdog::Signalled(number(&mut words)?),
             _ => return Err(ParseError),
         };
         words.next().map_or(Ok(message), |_| Err(ParseError))
@@ -117,18 +117,18 @@ mod tests {
     fn messages_round_trip() {
         let deadline = Deadline { terminate_at: Boottime::from_nanos(7), kill_at: Boottime::NEVER };
         let options =
-            [ToSentinel::Deadline(deadline), ToSentinel::Signal(15), ToSentinel::GroupSignal(2)];
+            [ToWatchdog::Deadline(deadline), ToWatchdog::Signal(15), ToWatchdog::GroupSignal(2)];
         for message in options {
             assert_eq!(message.to_string().parse(), Ok(message));
         }
         let answers = [
-            FromSentinel::Started(17),
-            FromSentinel::Stopped(20),
-            FromSentinel::Terminated,
-            FromSentinel::Killed,
-            FromSentinel::Left,
-            FromSentinel::Exited(7),
-            FromSentinel::Signalled(9),
+            FromWatchdog::Started(17),
+            FromWatchdog::Stopped(20),
+            FromWatchdog::Terminated,
+            FromWatchdog::Killed,
+            FromWatchdog::Left,
+            FromWatchdog::Exited(7),
+            FromWatchdog::Signalled(9),
         ];
         for message in answers {
             assert_eq!(message.to_string().parse(), Ok(message));
@@ -138,8 +138,8 @@ mod tests {
     #[test]
     fn incomplete_lines_are_rejected() {
         for line in ["", "deadline 5", "signal", "signal x", "deadline 1 2 3", "run"] {
-            assert_eq!(line.parse::<ToSentinel>(), Err(ParseError), "{line}");
+            assert_eq!(line.parse::<ToWatchdog>(), Err(ParseError), "{line}");
         }
-        assert_eq!("exited".parse::<FromSentinel>(), Err(ParseError));
+        assert_eq!("exited".parse::<FromWatchdog>(), Err(ParseError));
     }
 }

@@ -26,7 +26,7 @@ pub(crate) trait Platform {
     /// In the wrapper: calls `send`, which sends SIGTSTP, and lets that signal stop this process. Returns after SIGCONT.
     fn stop_by(&self, send: &dyn Fn());
 
-    /// In the sentinel, with its signals blocked and the command started: begins to receive them.
+    /// In the watchdog, with its signals blocked and the command started: begins to receive them.
     fn events(&self) -> io::Result<Box<dyn Events>>;
 
     /// The next change of a child, if there is one. Must not be called after its end.
@@ -66,7 +66,7 @@ pub(crate) trait Platform {
     }
 }
 
-/// The signals and the timer of the sentinel.
+/// The signals and the timer of the watchdog.
 pub(crate) trait Events {
     /// Waits for a signal, for input on the socket, or until the time, even if the machine sleeps meanwhile. May return
     /// earlier.
