@@ -32,12 +32,13 @@ use crate::internal::calls::{
 use crate::internal::cleanup::CleanupTask;
 use crate::internal::cleanup::row::UncertainRow;
 use crate::internal::random;
+use crate::internal::retry::conflict_delay;
 use crate::internal::retry::rule::RetryRule;
 use crate::session::Session;
 use crate::text::IntoText;
 
 /// How often [`Table::update`] repeats after a conflict.
-const UPDATE_TRIES_MAX: usize = 1_000;
+const UPDATE_TRIES_MAX: u64 = 1_000;
 
 /// The type of a row or resource: anything that serde can write as JSON and read from it.
 pub trait Row: Serialize + DeserializeOwned + Send + 'static {}
@@ -154,9 +155,9 @@ impl<V: Row> Table<V> {
         self.put(key, value, Condition::At(expected)).await
     }
 
-    /// Replaces the value of a row by `change(value)`. After a conflict with another writer it reads the row and calls
-    /// `change` again, up to 1,000 times; then it fails with [`WriteError::Conflict`]. At most one result of `change`
-    /// is written; if that is uncertain, the error is [`Error::Unknown`].
+    /// Replaces the value of a row by `change(value)`. After a conflict with another writer it pauses for up to 20 ms,
+    /// reads the row and calls `change` again, up to 1,000 times; then it fails with [`WriteError::Conflict`]. At most
+    /// one result of `change` is written; if that is uncertain, the error is [`Error::Unknown`].
     pub async fn update(
         &self,
         key: &str,
@@ -170,6 +171,7 @@ impl<V: Row> Table<V> {
                 Err(WriteError::Conflict { .. }) if tries < UPDATE_TRIES_MAX => {}
                 settled => return settled,
             }
+            self.client.sleep(conflict_delay(tries, self.client.runtime.random())).await?;
         }
     }
 

@@ -15,6 +15,7 @@ use super::{ChangeStream, Changes, Cursor, Event, event, position};
 use crate::error::{Error, Refusal, SessionEnd};
 use crate::internal::calls::{GetConsumer, PutConsumer};
 use crate::internal::random;
+use crate::internal::retry::conflict_delay;
 use crate::internal::retry::rule::RetryRule;
 
 /// Shortest time between two writes of the position. After a crash, at most the changes of this time are repeated.
@@ -22,7 +23,7 @@ const STORE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the position is stored if there are no events: before the changes after it are deleted.
 const STORE_IDLE_INTERVAL: Duration = Duration::from_secs(300);
 /// How often a start is repeated because another program started as the same consumer.
-const STARTS_MAX: usize = 20;
+const STARTS_MAX: u64 = 20;
 
 /// A reader of changes that continues where it was when it is started again; see [`Changes::consumer`].
 ///
@@ -165,7 +166,7 @@ fn begin(
     new: Cursor,
 ) -> BoxFuture<'static, Result<(PositionWriter, Cursor, bool), Error>> {
     Box::pin(async move {
-        for _ in 0..STARTS_MAX {
+        for tries in 1..=STARTS_MAX {
             let (from, condition) = match client.call(&GetConsumer(name.clone())).await {
                 Ok(seen) => (Cursor(seen.cursor), Condition::At(Revision(seen.revision))),
                 Err(Error::Refused(refusal)) if refusal.code == Code::NotFound => {
@@ -185,6 +186,7 @@ fn begin(
                 Err(failure) if failure.is_row_conflict() => {}
                 Err(failure) => return Err(failure.of_repeatable().into()),
             }
+            client.runtime.sleep(conflict_delay(tries, client.runtime.random())).await;
         }
         let why = format!("{STARTS_MAX} other programs started as this consumer");
         Err(Error::Unavailable { retry_after: STORE_INTERVAL, why })

@@ -239,7 +239,7 @@ pub(crate) fn take_over(
     lifetime: Lifetime,
 ) -> BoxFuture<'static, Result<Granted, Failure>> {
     Box::pin(async move {
-        let (mut new_ids, no_wait) = (0, Some(Duration::ZERO));
+        let (mut new_ids, mut backoff, no_wait) = (0, Backoff::default(), Some(Duration::ZERO));
         loop {
             let (id, give_up_at) = lifetime.begin_request(&client, client.now(), no_wait).await?;
             let body = HandOverRequest {
@@ -264,6 +264,9 @@ pub(crate) fn take_over(
                 Some(Denied::SessionEnded(_))
                     if give_up_at.session().is_some() && new_ids < NEW_IDS_MAX =>
                 {
+                    if new_ids > 0 {
+                        client.back_off(&mut backoff, Duration::ZERO).await;
+                    }
                     new_ids += 1;
                 }
                 // The request ends only with the grant.

@@ -13,6 +13,8 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(50);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(2);
 /// Longest delay that a server can request.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(30);
+/// Longest delay after a conflict with another writer. It is short, because the server is working.
+const CONFLICT_DELAY_MAX: Duration = Duration::from_millis(20);
 
 /// For how long calls are repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,6 +69,11 @@ impl Backoff {
     pub(crate) fn reset(&mut self) {
         self.failures = 0;
     }
+}
+
+/// The delay after this many conflicts in a row with other writers. It grows by a millisecond with each.
+pub(crate) fn conflict_delay(conflicts: u64, random: u64) -> Duration {
+    jitter(Duration::from_millis(conflicts).min(CONFLICT_DELAY_MAX), random)
 }
 
 /// Between a half and the whole of a delay, so that many clients do not come back at the same moment.

@@ -15,6 +15,7 @@ use crate::error::{Error, Refusal};
 use crate::internal::calls::BeginWork;
 use crate::internal::cleanup::CleanupTask;
 use crate::internal::cleanup::work::{AbandonedWork, UncertainBegin};
+use crate::internal::retry::Backoff;
 use crate::internal::retry::waiting::RetryState;
 use crate::internal::timeouts::HOLD_MAX;
 use crate::internal::{Client, Failure, random};
@@ -96,7 +97,7 @@ fn begin(
 ) -> BoxFuture<'static, Result<(ResourceView, Ownership), BeginError>> {
     Box::pin(async move {
         let until = client.now() + wait.min(limits::WAIT_MAX);
-        let mut sessions = 0;
+        let (mut sessions, mut backoff) = (0, Backoff::default());
         loop {
             let session = client.session(client.now(), Some(Duration::ZERO)).await?;
             let request_id = Some(random::request_id(&*client.runtime));
@@ -122,6 +123,9 @@ fn begin(
             match failure.session_end() {
                 Some(end) if sessions < SESSIONS_MAX => {
                     session.end(end);
+                    if sessions > 0 {
+                        client.back_off(&mut backoff, Duration::ZERO).await;
+                    }
                     sessions += 1;
                 }
                 _ => return Err(failure.into()),

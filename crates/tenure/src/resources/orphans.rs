@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use futures::{Stream, stream};
@@ -18,6 +19,7 @@ use crate::internal::Client;
 use crate::internal::calls::ClaimWorks;
 use crate::internal::lease::SessionState;
 use crate::internal::random;
+use crate::internal::retry::Backoff;
 use crate::internal::{Denied, Failure};
 use crate::table::Row;
 
@@ -91,7 +93,7 @@ fn claim(
     after: Option<RowKey>,
 ) -> BoxFuture<'static, Result<Claimed, Error>> {
     Box::pin(async move {
-        let mut sessions = 0;
+        let (mut sessions, mut backoff) = (0, Backoff::default());
         loop {
             let session = client.session(client.now(), Some(Default::default())).await?;
             let (handle, request_id) =
@@ -115,6 +117,9 @@ fn claim(
                 Err(failure) => match failure.session_end() {
                     Some(end) if sessions < SESSIONS_MAX => {
                         session.end(end);
+                        if sessions > 0 {
+                            client.back_off(&mut backoff, Duration::ZERO).await;
+                        }
                         sessions += 1;
                     }
                     _ => return Err(failure.into()),

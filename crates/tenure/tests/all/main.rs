@@ -22,6 +22,7 @@ mod network;
 mod outages;
 mod paused;
 mod proxy;
+mod retry_delays;
 mod scripted;
 mod shared_connection;
 mod stopping;
