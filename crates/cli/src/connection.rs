@@ -271,7 +271,7 @@ impl Connection {
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, tenure.close()).await;
         }
         let why = |failure: Failure| match &unrenewed {
-            Some(outage) => failure.because(&connect_errors::simplify(&outage.why)),
+            Some(outage) => failure.because(&outage.why),
             None => failure,
         };
         match done.map_err(why)? {

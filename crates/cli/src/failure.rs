@@ -149,14 +149,13 @@ impl From<Error> for Failure {
                 Exit::Lost,
                 format!("the session has ended: {end} (run the command again)"),
             ),
-            Error::Unavailable { why, .. } => {
-                Failure::new(Exit::Unavailable, connect_errors::with_hint(&why))
+            Error::Unavailable { why, retry_after } => {
+                Failure::new(Exit::Unavailable, connect_errors::with_hint(&why, retry_after))
             }
             Error::Unknown { why, .. } => Failure::new(
                 Exit::Unavailable,
                 format!(
-                    "outcome unknown: {} (check the state before you try again: tenure who NAME)",
-                    connect_errors::simplify(&why)
+                    "outcome unknown: {why} (check the state before you try again: tenure who NAME)"
                 ),
             ),
             Error::NotUnderstood { why } => Failure::new(

@@ -9,7 +9,6 @@ use tenure::{ConnectError, Error, Tenure};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use crate::connect_errors;
 use crate::connection::Connection;
 use crate::failure::Failure;
 use probe::{ANSWER_TIMEOUT, Endpoint, HealthCheck};
@@ -39,10 +38,13 @@ pub(crate) async fn ready_server(
 
 async fn is_ready_elsewhere(tenure: Tenure) -> Result<(), NotReady> {
     match timeout(ANSWER_TIMEOUT, tenure.admin().ready()).await {
+        // Only a response says when to try again.
+        Ok(Err(Error::Unavailable { why, retry_after })) if !retry_after.is_zero() => {
+            Err(NotReady::Reported(why))
+        }
         // The check changes nothing, so an unknown outcome is only a missing response.
         Ok(Err(Error::Unknown { why, .. } | Error::Unavailable { why, .. })) => {
-            let plainly = connect_errors::simplify(&why);
-            Err(if plainly == why { NotReady::Reported(why) } else { NotReady::NoAnswer(plainly) })
+            Err(NotReady::NoAnswer(why))
         }
         Ok(answer) => answer.map_err(|error| NotReady::Reported(error.to_string())),
         Err(_) => {

@@ -92,7 +92,14 @@ fn no_answer(error: reqwest::Error) -> NotReady {
         return NotReady::NoAnswer(format!("no response within {} s", ANSWER_TIMEOUT.as_secs()));
     }
     let causes = std::iter::successors(error.source(), |cause| (*cause).source());
-    NotReady::NoAnswer(causes.last().unwrap_or(&error).to_string())
+    let cause = causes.last().unwrap_or(&error);
+    let is_not_http = cause.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse);
+    NotReady::NoAnswer(match error.url() {
+        Some(url) if is_not_http && url.scheme() == "http" => {
+            format!("the response is not HTTP; try https://{}", url.authority())
+        }
+        _ => cause.to_string(),
+    })
 }
 
 async fn reason(mut response: Response) -> String {

@@ -26,6 +26,8 @@ fn http_to_a_tls_server_suggests_https() {
             format!("tenure: cannot reach {plain}: the response is not HTTP; try {}", server.url);
         assert!(done.stderr.starts_with(&told), "{line:?}: {}", done.stderr);
     }
+    let health = run(&mut server.tenure(["--url", &plain, "health"]));
+    assert!(health.stderr.contains(&format!("; try {}", server.url)), "{}", health.stderr);
 }
 
 #[test]

@@ -8,8 +8,18 @@ use rustls::{AlertDescription, CertificateError};
 
 use crate::internal::{Failure, Obstacle};
 
+/// Layers of the HTTP client's errors that add nothing to the one below.
+const LAYER_PREFIXES: [&str; 6] = [
+    "client error (Connect): ",
+    "client error (SendRequest): ",
+    "tcp connect error: ",
+    "dns error: ",
+    "error resolving DNS: ",
+    "failed to lookup address information: ",
+];
+
 /// The error with its causes: the outermost one says only that a request failed.
-pub(super) fn with_sources(error: &reqwest::Error) -> String {
+pub(super) fn with_sources(error: &dyn Error) -> String {
     let mut text = String::new();
     let mut cause: Option<&dyn std::error::Error> = Some(error);
     while let Some(error) = cause {
@@ -29,15 +39,29 @@ pub(super) fn failure(error: &reqwest::Error, server: &str) -> Failure {
     if let Some(why) = causes(error).find_map(|cause| tls_mismatch(cause, server)) {
         return of_settings(format!("cannot reach {server}: {why}"));
     }
-    let why = with_sources(error);
-    if error.is_builder() || causes(error).any(is_not_http) {
-        return of_settings(why);
+    if error.is_builder() {
+        return of_settings(with_sources(error));
     }
+    if causes(error).any(is_not_http) {
+        let advice = server.strip_prefix("http:").map(|rest| format!("; try https:{rest}"));
+        let advice = advice.unwrap_or_default();
+        return of_settings(format!("cannot reach {server}: the response is not HTTP{advice}"));
+    }
+    let layers = with_sources(error.source().unwrap_or(error));
+    let why = format!("cannot reach {server}: {}", shorten(&layers));
     if error.is_connect() { Failure::unavailable(why) } else { Failure::Unknown(why) }
 }
 
 pub(super) fn of_settings(why: String) -> Failure {
     Failure::Unavailable { retry_after: Duration::ZERO, why, obstacle: Obstacle::Settings }
+}
+
+/// Leaves out the layers and the error number, which mean nothing to a user.
+fn shorten(mut reason: &str) -> &str {
+    while let Some(below) = LAYER_PREFIXES.iter().find_map(|layer| reason.strip_prefix(layer)) {
+        reason = below;
+    }
+    reason.split_once(" (os error ").map_or(reason, |(reason, _)| reason)
 }
 
 /// The error and its causes, also those inside an I/O error, which are not its `source`.
@@ -128,5 +152,19 @@ fn refused_client(alert: AlertDescription) -> Option<String> {
             Some(format!("it speaks no TLS that this client knows: {alert:?}"))
         }
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_reason_of_a_failed_connection_is_kept() {
+        let refused =
+            "client error (Connect): tcp connect error: Connection refused (os error 111)";
+        assert_eq!(shorten(refused), "Connection refused");
+        let untrusted = "client error (Connect): invalid peer certificate: UnknownIssuer";
+        assert_eq!(shorten(untrusted), "invalid peer certificate: UnknownIssuer");
     }
 }
