@@ -158,7 +158,7 @@ async fn until(server: &Server, enough: impl Fn(u64) -> bool) -> Result<(), Benc
         }
         if began.elapsed() > QUEUED_MAX {
             let counted = format!(
-                "{queued} waiters after {} s: does it allow so many connections?",
+                "that only {queued} clients wait after {} s (lower --waiters, or let the server accept more connections)",
                 QUEUED_MAX.as_secs()
             );
             return Err(BenchError::answer("GET /v1/stats", counted));

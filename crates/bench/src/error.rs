@@ -10,7 +10,7 @@ pub enum BenchError {
         why: &'static str,
     },
     /// The server could not be reached, or closed the connection.
-    #[error("{doing}: {source}")]
+    #[error("{doing} failed: {source}")]
     Io {
         /// What was tried.
         doing: String,

@@ -39,17 +39,21 @@ impl Server {
         let wrong = |why| BenchError::Url { url: url.clone(), why };
         let host = url
             .strip_prefix("http://")
-            .ok_or_else(|| wrong("only http://host:port"))?
+            .ok_or_else(|| wrong("the URL must be http://HOST:PORT, without TLS"))?
             .trim_end_matches('/');
         let with_port = if host.contains(':') { host.to_owned() } else { format!("{host}:80") };
-        let mut addresses =
-            with_port.to_socket_addrs().map_err(|_| wrong("the host is not known"))?;
+        let mut addresses = with_port
+            .to_socket_addrs()
+            .map_err(|_| wrong("its host or port is invalid, or the host cannot be resolved"))?;
         let address = addresses.next().ok_or_else(|| wrong("the host has no address"))?;
         let mut headers = HeaderMap::new();
         headers.insert(HOST, host.parse().map_err(|_| wrong("the host is not valid"))?);
         if let Some(key) = &options.api_key {
             let value = format!("Bearer {key}").parse();
-            headers.insert(AUTHORIZATION, value.map_err(|_| wrong("the API key is not valid"))?);
+            headers.insert(
+                AUTHORIZATION,
+                value.map_err(|_| wrong("the API key must not contain control characters"))?,
+            );
         }
         Ok(Self { address, headers })
     }
@@ -134,7 +138,7 @@ pub fn parse<T: DeserializeOwned>(doing: &str, body: &[u8]) -> Result<T, BenchEr
 
 /// The error for a connection that has failed.
 pub fn broken(error: impl Into<Box<dyn std::error::Error + Send + Sync>>) -> BenchError {
-    BenchError::io("reading an answer")(io::Error::other(error))
+    BenchError::io("reading the server's response")(io::Error::other(error))
 }
 
 async fn read(body: Incoming) -> Result<Bytes, BenchError> {

@@ -261,12 +261,22 @@ fn wanted(name: &LockName, mode: Mode) -> Wanted {
 
 /// The lock is held by another client, and the request was not to wait.
 fn conflict_failure(names: &[LockName], held: &Held, options: &AcquireOptions) -> Failure {
-    let why = messages::describe_conflict(held);
+    let why = describe_holders(held, options.mode);
     let first = held.blocked_by.first().unwrap_or(&names[0]);
     Failure::new(
         options.conflict,
         format!("{}: {why} ({})", describe_missing(names, options.mode), see_why(first)),
     )
+}
+
+/// Of a pool, only the holders of the first member are known.
+fn describe_holders(held: &Held, mode: Mode) -> String {
+    let why = messages::describe_conflict(held);
+    if mode.any && held.blocked_by.len() > 1 {
+        format!("all are in use, for example {why}")
+    } else {
+        why
+    }
 }
 
 fn describe_missing(names: &[LockName], mode: Mode) -> String {
@@ -286,7 +296,7 @@ fn not_acquired(names: &[LockName], error: AcquireError, options: &AcquireOption
         AcquireError::TimedOut(held) => {
             let waited = output::format_duration(held.waited);
             let first = held.blocked_by.first().unwrap_or(&names[0]);
-            let why = messages::describe_conflict(&held);
+            let why = describe_holders(&held, options.mode);
             Failure::new(conflict, format!("{missing} in {waited}: {why} ({})", see_why(first)))
         }
         AcquireError::Deadlock(cycle) => Failure::new(

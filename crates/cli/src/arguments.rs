@@ -161,12 +161,12 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
 
 /// The name of a lock.
 pub(crate) fn lock_name(text: &str) -> Result<LockName, String> {
-    LockName::new(text).map_err(|why| format!("a name {why}"))
+    LockName::new(text).map_err(|why| format!("the name {why}"))
 }
 
 /// A prefix of names.
 pub(crate) fn prefix(text: &str) -> Result<Prefix, String> {
-    Prefix::new(text).map_err(|why| format!("a prefix {why}"))
+    Prefix::new(text).map_err(|why| format!("the prefix {why}"))
 }
 
 /// A note about the holder. It may come from anywhere, such as a commit message, so every text is accepted: a job must
@@ -177,20 +177,20 @@ pub(crate) fn note() -> impl TypedValueParser<Value = Note> {
 
 /// The value of a leader, which followers get unchanged.
 pub(crate) fn leaders_value(text: &str) -> Result<Note, String> {
-    Note::new(text).map_err(|why| format!("a value {why}"))
+    Note::new(text).map_err(|why| format!("the value {why}"))
 }
 
 /// The reason of an operator. It is shown to holders and kept in the history, so it must not be empty.
 pub(crate) fn reason(text: &str) -> Result<Reason, String> {
     if text.trim().is_empty() {
-        return Err("the reason is shown to the holder and kept: it must not be empty".to_owned());
+        return Err("the reason must not be empty, because the holder will see it".to_owned());
     }
-    Reason::new(text).map_err(|why| format!("a reason {why}"))
+    Reason::new(text).map_err(|why| format!("the reason {why}"))
 }
 
 /// A fencing token.
 pub(crate) fn token(text: &str) -> Result<Token, String> {
-    text.parse().map(Token::new).map_err(|_| "a token is a whole number".to_owned())
+    text.parse().map(Token::new).map_err(|_| "a token must be a whole number".to_owned())
 }
 
 /// The number of permits of a semaphore.
@@ -198,7 +198,7 @@ pub(crate) fn permits(text: &str) -> Result<Permits, String> {
     let number: Option<u32> = text.parse().ok();
     number
         .and_then(Permits::new)
-        .ok_or_else(|| "permits are a whole number from 1 to 2147483648".to_owned())
+        .ok_or_else(|| "permits must be a whole number from 1 to 2147483648".to_owned())
 }
 
 /// The number of permits to take.
@@ -206,7 +206,7 @@ fn weight(text: &str) -> Result<Weight, String> {
     let number: Option<u32> = text.parse().ok();
     number
         .and_then(Weight::new)
-        .ok_or_else(|| "a weight is a whole number from 1 to 2147483648".to_owned())
+        .ok_or_else(|| "a weight must be a whole number from 1 to 2147483648".to_owned())
 }
 
 #[cfg(test)]

@@ -15,4 +15,4 @@ pub(crate) const COMMIT: &str = env!("TENURE_BUILT_COMMIT");
 
 /// Hint for an unknown command, which a build without some databases may lack.
 pub(crate) const MISSING_COMMANDS_HINT: &str = "this program was built without some databases and their commands \
-                                                (all of them: cargo install --locked --path crates/cli)";
+                                                (to get them all: cargo install --locked --path crates/cli)";

@@ -45,7 +45,7 @@ mod why;
 
 use std::process::ExitCode;
 
-use clap::error::ErrorKind;
+use clap::error::{ContextKind, ErrorKind};
 use clap::{Parser, Subcommand};
 
 use crate::arguments::Global;
@@ -141,6 +141,14 @@ fn report_parse_error(error: &clap::Error) -> ExitCode {
     }
     if error.kind() == ErrorKind::InvalidSubcommand && !build_info::HAS_ALL_DATABASES {
         output::print_message(build_info::MISSING_COMMANDS_HINT);
+    }
+    if error.kind() == ErrorKind::MissingRequiredArgument
+        && error
+            .get(ContextKind::InvalidArg)
+            .is_some_and(|flags| flags.to_string().contains("--url"))
+        && std::env::args_os().any(|word| word == "sql")
+    {
+        output::print_message("to use PGHOST and the other variables of psql: --url postgres://");
     }
     // Arguments of a container replace its default command, which is `serve`.
     let first = std::env::args_os().nth(1).unwrap_or_default();

@@ -133,7 +133,11 @@ impl Connection {
 
     /// A failure unless it [uses a server](Self::uses_server).
     pub(crate) fn require_server(&self) -> Result<(), Failure> {
-        let refusal = || Failure::usage("the URL must be that of a server: https://HOST:PORT");
+        let refusal = || {
+            Failure::usage(
+                "this command needs a server: --url or TENURE_URL must be https://HOST:PORT or http://HOST:PORT",
+            )
+        };
         self.uses_server().then_some(()).ok_or_else(refusal)
     }
 

@@ -13,6 +13,25 @@ use crate::{connect_errors, output};
 pub(crate) const NO_KEY: &str = "no API key";
 /// The file in which `tenure login` stores the key. The error for a rejected key ends with its file.
 pub(crate) const LOGIN_KEY_FILE: &str = "login.key";
+/// Fields of the HTTP API that a server may refuse, and the flags that set them. Jobs have further ones.
+const FLAGS: [(&str, &str); 16] = [
+    ("after", "--after"),
+    ("expires", "--expires"),
+    ("limit", "--limit"),
+    ("lock_delay", "--lock-delay"),
+    ("held", "--max-held"),
+    ("sessions", "--max-sessions"),
+    ("max_ttl", "--max-ttl"),
+    ("waiting", "--max-waiting"),
+    ("overlap", "--overlap"),
+    ("prefixes", "--prefix"),
+    ("requests_per_second", "--requests-per-second"),
+    ("roles", "--role"),
+    ("ttl", "--ttl or TENURE_TTL"),
+    ("wait", "--wait"),
+    ("weight", "--weight"),
+    ("within", "--within"),
+];
 
 /// Exit statuses, from sysexits.h where it has one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +98,12 @@ impl Failure {
 
     /// The system refuses a thread, a file descriptor or a signal handler.
     pub(crate) fn cannot_start(error: io::Error) -> Self {
-        Failure::new(Exit::Unavailable, format!("cannot start: {error}"))
+        Failure::new(
+            Exit::Unavailable,
+            format!(
+                "cannot start: {error} (check the limits on processes and open files: ulimit -a)"
+            ),
+        )
     }
 
     /// Standard output cannot be written.
@@ -88,7 +112,7 @@ impl Failure {
             // The reader has closed the pipe, as `| head` does: 128 + SIGPIPE, without a message.
             return Failure::silent(Exit::Given(141));
         }
-        Failure::new(Exit::Given(74), format!("cannot write: {error}"))
+        Failure::new(Exit::Given(74), format!("cannot write to standard output: {error}"))
     }
 
     /// Prints the message and returns the exit status.
@@ -141,6 +165,19 @@ pub(crate) fn with_login_advice(detail: &str) -> String {
     )
 }
 
+/// The reason of a refusal, with the user's flag in place of the field that is to blame.
+fn describe_refusal(refusal: &Refusal) -> String {
+    let detail = &refusal.detail;
+    let Some(field) = refusal.field.as_deref() else { return detail.clone() };
+    let flag = FLAGS.iter().find(|(known, _)| *known == field).map(|(_, flag)| *flag);
+    let quoted = format!("`{field}`");
+    if detail.contains(&quoted) {
+        detail.replace(&quoted, flag.unwrap_or(&quoted))
+    } else {
+        format!("invalid {}: {detail}", flag.unwrap_or(field))
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         match error {
@@ -162,9 +199,12 @@ impl From<Error> for Failure {
                 Exit::NotUnderstood,
                 format!("invalid response: {why} (is this the URL of a Tenure server?)"),
             ),
-            Error::NotSupported { .. } => {
-                Failure::usage(format!("{error} (it may need a server, see TENURE_URL)"))
-            }
+            Error::NotSupported { capability } if capability == "cluster" => Failure::usage(
+                "this command needs a cluster with the built-in storage (set --url or TENURE_URL to one of its nodes)",
+            ),
+            Error::NotSupported { .. } => Failure::usage(format!(
+                "{error} (it may need a server, or a newer one: check --url or TENURE_URL)"
+            )),
             other => Failure::new(Exit::Unavailable, other.to_string()),
         }
     }
@@ -172,7 +212,7 @@ impl From<Error> for Failure {
 
 impl From<Refusal> for Failure {
     fn from(refusal: Refusal) -> Self {
-        let detail = refusal.sentence();
+        let detail = describe_refusal(&refusal);
         match refusal.code {
             Code::Unauthenticated => Failure::new(Exit::Refused, with_key_advice(&detail)),
             Code::Forbidden => Failure::new(

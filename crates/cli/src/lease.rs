@@ -76,7 +76,7 @@ impl LeaseArgument {
         }
         let wrong = |_| {
             Failure::usage(
-                "invalid lease: it has 32 letters and digits, as printed by tenure acquire",
+                "invalid lease: it must be 32 letters and digits, as printed by tenure acquire",
             )
         };
         text.trim().parse().map_err(wrong)
@@ -119,5 +119,5 @@ fn read_from_stdin() -> Result<String, Failure> {
 
 /// A request id.
 pub(crate) fn request_id(text: &str) -> Result<RequestId, String> {
-    RequestId::new(text).map_err(|why| format!("a request id {why}"))
+    RequestId::new(text).map_err(|why| format!("the request ID {why}"))
 }

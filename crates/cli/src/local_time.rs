@@ -27,7 +27,7 @@ pub(crate) fn check_order(
         return Ok(());
     };
     let (since, until) = (format(range.0), format(range.1));
-    Err(Failure::usage(format!("--until ({until}) is before --since ({since})")))
+    Err(Failure::usage(format!("--until ({until}) must not be before --since ({since})")))
 }
 
 /// The time of day, with the date if that is not today.

@@ -322,7 +322,7 @@ impl Supervisor<'_> {
         if !std::mem::replace(&mut self.in_jeopardy, true) && self.task.kill && !self.out.quiet {
             let left = output::format_duration(for_sure.saturating_sub(self.task.grace));
             output::print_message(&format!(
-                "{}: the lock cannot be renewed; the command will be stopped in {left}",
+                "{}: the lock cannot be renewed; the command will be stopped in {left} unless a renewal succeeds",
                 self.name
             ));
         }
@@ -484,7 +484,9 @@ impl Supervisor<'_> {
             _ => self.task.warn_of_unconfirmed_outcome(name),
         }
         if self.is_terminated && !self.out.quiet {
-            output::print_message(&format!("{name}: command stopped after its time (--at-most)"));
+            output::print_message(&format!(
+                "{name}: command stopped at its time limit (--at-most)"
+            ));
         }
         exit_status(ended)
     }
@@ -528,7 +530,7 @@ fn exit_status(ended: CommandEnd) -> Result<u8, Failure> {
         CommandEnd::Exited(exit_status) => Ok(u8::try_from(exit_status).unwrap_or(u8::MAX)),
         CommandEnd::Signalled(signal) => Ok(u8::try_from(128 + signal).unwrap_or(u8::MAX)),
         CommandEnd::WatchdogKilled => {
-            let message = "the command's watchdog was killed; command stopped";
+            let message = "the watchdog process that supervises the command was killed or frozen; command stopped";
             Err(Failure::new(Exit::Given(128 + 9), message))
         }
     }

@@ -63,7 +63,7 @@ pub(crate) fn watch(arguments: impl Iterator<Item = std::ffi::OsString>) -> Exit
     match WatchdogLoop::start(&options).and_then(|mut watch| watch.run()) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("tenure: the command cannot be watched: {error}");
+            eprintln!("tenure: cannot start or supervise the command: {error}");
             ExitCode::from(69)
         }
     }

@@ -65,7 +65,7 @@ impl ApiKey {
                 Err("contains no API key: remove the typographic quotes around it")
             }
             key if !key.bytes().all(|b| b.is_ascii_graphic()) => {
-                Err("contains no API key: a key has no blanks, and only ASCII characters")
+                Err("contains no API key: a key must have only ASCII characters, and no blanks")
             }
             key => Ok(ApiKey { secret: key.to_owned(), file: None }),
         }
@@ -368,10 +368,15 @@ fn with_line(text: &str, error: &toml::de::Error) -> String {
 pub(crate) fn header_fault(headers: &BTreeMap<String, String>) -> Option<&'static str> {
     let fits_name = |b: u8| b.is_ascii_alphanumeric() || b"!#$%&'*+-.^_`|~".contains(&b);
     if headers.keys().any(|name| name.is_empty() || !name.bytes().all(fits_name)) {
-        return Some("has a name with other than ASCII letters, digits and !#$%&'*+-.^_`|~");
+        return Some(
+            "has an invalid header name: it must have only ASCII letters, digits and !#$%&'*+-.^_`|~",
+        );
     }
     let has_control = |value: &String| value.contains(|c: char| c.is_ascii_control() && c != '\t');
-    headers.values().any(has_control).then_some("has a value with a control character")
+    headers
+        .values()
+        .any(has_control)
+        .then_some("has an invalid header value: it must not contain a control character")
 }
 
 /// The full path of a file that a flag, a variable or an argument names.
@@ -417,7 +422,7 @@ fn from_variables(around: &Surroundings) -> Result<FoundSettings, ConfigError> {
     };
     let connect_timeout = match around.variable("TENURE_CONNECT_TIMEOUT") {
         Some(text) => {
-            let why = "is not a duration such as 10, 0.5, 500ms or 1h30m";
+            let why = "must be a duration such as 10, 0.5, 500ms or 1h30m";
             let wrong = |_| ConfigError::Variable { variable: "TENURE_CONNECT_TIMEOUT", why };
             Some(text.parse::<tenure_api::Seconds>().map_err(wrong)?.get())
         }
@@ -506,7 +511,7 @@ fn read(path: &Path) -> Result<String, ConfigError> {
     }
     let text = String::from_utf8(bytes).map_err(|error| match error.as_bytes() {
         [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => wrong(path, "is in UTF-16: save it as UTF-8"),
-        _ => wrong(path, "is not in UTF-8"),
+        _ => wrong(path, "is not in UTF-8: save it as UTF-8"),
     })?;
     Ok(text.strip_prefix(BYTE_ORDER_MARK).map(str::to_owned).unwrap_or(text))
 }

@@ -300,7 +300,7 @@ fn not_found(error: Error, url: &str) -> Error {
     match error {
         Error::Refused(refusal) if refusal.code == Code::NotFound => Error::NotUnderstood {
             why: format!(
-                "no Tenure server answers at {url}; its URL has no path, unless a proxy adds one"
+                "no Tenure server answers at {url}; the URL must have no path, unless a proxy needs one"
             ),
         },
         other => other,

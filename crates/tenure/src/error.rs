@@ -41,13 +41,13 @@ pub enum Error {
         capability: String,
     },
     /// The answer is invalid: the URL is probably not that of a Tenure server.
-    #[error("the answer was not understood: {why}")]
+    #[error("the server's response was not understood: {why}")]
     NotUnderstood {
         /// What is wrong with it.
         why: String,
     },
     /// Work was still running at the time limit of a `close`. Its locks are not renewed any more, and expire.
-    #[error("not released in time, and left to expire: {}", names.join(", "))]
+    #[error("the client was closed while work was running; not released in time, and left to expire: {}", names.join(", "))]
     #[non_exhaustive]
     StillHeld {
         /// The locks and resources.
@@ -190,8 +190,13 @@ pub enum AcquireError {
 
 fn held_with(has: Permits) -> String {
     match has.get() {
-        1 => "the lock is held as a plain lock".to_owned(),
-        permits => format!("the lock is held with {permits} permits"),
+        1 => {
+            "the lock is held as a plain lock: request it without permits, or wait until it is idle"
+                .to_owned()
+        }
+        permits => format!(
+            "the lock is held with {permits} permits: request it as a semaphore of that size, or resize it"
+        ),
     }
 }
 
@@ -218,7 +223,9 @@ impl fmt::Display for Held {
             return match (self.opens_in, self.queue_length) {
                 (Duration::ZERO, 0) => f.write_str("nobody has the lock"),
                 (Duration::ZERO, _) => f.write_str("other requests wait for the lock"),
-                (opens_in, _) => write!(f, "the lock opens in {} s", opens_in.as_secs_f64()),
+                (opens_in, _) => {
+                    write!(f, "the lock becomes available in {} s", opens_in.as_secs_f64())
+                }
             };
         };
         match &holder.note {
@@ -398,7 +405,7 @@ pub enum ReleaseError {
     Lost(#[from] Loss),
     /// The server could not be reached while the grant lasted. The grant expires, and the library keeps trying to
     /// release it until then.
-    #[error("the lock may not have been released; it will expire")]
+    #[error("the server did not confirm the release; the lock will expire by itself")]
     Unknown(RequestId),
 }
 
@@ -497,13 +504,19 @@ mod tests {
             |opens_in, queue_length| Held { opens_in, queue_length, ..Held::default() }.to_string();
         assert_eq!(text(Duration::ZERO, 0), "nobody has the lock");
         assert_eq!(text(Duration::ZERO, 2), "other requests wait for the lock");
-        assert_eq!(text(Duration::from_secs(5), 2), "the lock opens in 5 s");
+        assert_eq!(text(Duration::from_secs(5), 2), "the lock becomes available in 5 s");
     }
 
     #[test]
     fn a_plain_lock_is_not_reported_as_a_semaphore() {
         let busy = |permits| AcquireError::CapacityMismatch { has: Permits::new(permits).unwrap() };
-        assert_eq!(busy(1).to_string(), "the lock is held as a plain lock");
-        assert_eq!(busy(3).to_string(), "the lock is held with 3 permits");
+        assert_eq!(
+            busy(1).to_string(),
+            "the lock is held as a plain lock: request it without permits, or wait until it is idle"
+        );
+        assert_eq!(
+            busy(3).to_string(),
+            "the lock is held with 3 permits: request it as a semaphore of that size, or resize it"
+        );
     }
 }

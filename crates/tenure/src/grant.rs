@@ -132,7 +132,7 @@ impl Grant {
         let tokens: BTreeMap<_, _> = answer.tokens().into_iter().collect();
         let Some(secret) = answer.lease.filter(|_| tokens.contains_key(&name)) else {
             return Err(Failure::NotUnderstood(
-                "a grant without its lease or without the requested lock".into(),
+                "the server granted a lock, but sent no lease or another lock's name".into(),
             ));
         };
         let lease = match &session {
@@ -383,7 +383,9 @@ impl Grant {
                 .client
                 .start(|client| calls::leave_session(client, self.held.clone(), locks, good_for));
             let (answer, mut pending) = left.await?.map_err(|failure| self.error(failure))?;
-            let no_lease = || Error::NotUnderstood { why: "a grant without a lease".into() };
+            let no_lease = || Error::NotUnderstood {
+                why: "the server granted a lock, but sent no lease".into(),
+            };
             (lease, tokens) =
                 (answer.lease.ok_or_else(no_lease)?, answer.tokens().into_iter().collect());
             pending.settle();

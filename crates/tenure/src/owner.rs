@@ -18,7 +18,7 @@ impl Owner {
         let text = match Text::new(label) {
             Err(why) => Err(Refusal::text("owner", &why)),
             Ok(_) if label.len() > longest => {
-                Err(Refusal::field("owner", format!("has more than {longest} bytes")))
+                Err(Refusal::field("owner", format!("must not have more than {longest} bytes")))
             }
             Ok(_) => Ok(names.owner(label)),
         };

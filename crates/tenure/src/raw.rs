@@ -137,8 +137,12 @@ impl<'a> Raw<'a> {
             client.retry_until(&call, client.runtime.sleep(timeout)).await
         });
         // These calls may be repeated, so the caller needs no request id.
-        let unanswered =
-            || Err(Failure::Unknown(format!("no answer within {} s", timeout.as_secs())));
+        let unanswered = || {
+            Err(Failure::Unknown(format!(
+                "no response from the server within {} s",
+                timeout.as_secs()
+            )))
+        };
         answer.await?.unwrap_or_else(unanswered).map_err(|failure| error(None, failure))
     }
 }

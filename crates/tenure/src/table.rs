@@ -259,8 +259,9 @@ impl<V: Row> Table<V> {
     }
 
     fn read(&self, key: &RowKey, json: &str) -> Result<V, Error> {
-        let strange =
-            |why| Error::NotUnderstood { why: format!("row {key} of {}: {why}", self.name) };
+        let strange = |why| Error::NotUnderstood {
+            why: format!("cannot deserialize row {key} of {}: {why}", self.name),
+        };
         serde_json::from_str(json).map_err(strange)
     }
 }

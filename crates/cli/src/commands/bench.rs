@@ -71,7 +71,11 @@ pub(crate) fn run(arguments: BenchArgs, global: &Global) -> Result<(), Failure> 
     };
     let measured = tenure_bench::run_with_progress(&options, &progress);
     drop(line);
-    let report = measured.map_err(|error| {
+    let report = measured.map_err(|mut error| {
+        if let BenchError::Url { url, .. } = &mut error {
+            // That of a database may contain a password.
+            *url = tenure::config::shown(url);
+        }
         let exit = match error {
             BenchError::Url { .. } => Exit::Usage,
             BenchError::Io { .. } => Exit::Unavailable,

@@ -48,7 +48,7 @@ pub(crate) fn run(arguments: BreakArgs, global: &Global) -> Result<(), Failure> 
     if whose.is_none() && !is_interactive {
         let name = crate::output::shell_word(arguments.name.as_str());
         return Err(Failure::usage(format!(
-            "give --token N of the holder, or --any (see: tenure who {name})"
+            "without a terminal, you must choose the holder: give its --token N, or --any (see: tenure who {name})"
         )));
     }
     Connection::new(global)?.run(async |connection| {
@@ -89,7 +89,7 @@ fn not_broken(name: &LockName, whose: Whose, error: Error) -> Failure {
             let name = clean(name.as_str());
             let detail = clean(&refusal.detail);
             let why = format!(
-                "{name}: token {token} is not that of a holder: {detail} (see: tenure who)"
+                "{name}: token {token} does not hold the lock, so nothing was broken: {detail} (see: tenure who)"
             );
             Failure::new(Exit::No, why)
         }
@@ -159,7 +159,9 @@ fn which(view: &LockView, token: Option<Token>) -> Result<Token, Failure> {
         }
         (Some(token), _) if held(token) => Ok(token),
         (Some(token), _) => {
-            let why = format!("{name}: token {token} is not that of a holder (see: tenure who)");
+            let why = format!(
+                "{name}: token {token} does not hold the lock, so nothing was broken (see: tenure who)"
+            );
             Err(Failure::new(Exit::No, why))
         }
         (None, [only]) => Ok(only.holder.token),

@@ -84,12 +84,12 @@ impl Start {
         match tenure.admin().info().await?.changes_since.map(SystemTime::from) {
             None => {
                 return Err(Failure::usage(
-                    "--since needs a newer server (--after 0: all stored changes)",
+                    "--since needs a newer server (upgrade it, or use --after 0 for all stored changes)",
                 ));
             }
             Some(stored) if stored > since => {
                 output::print_message(&format!(
-                    "changes are stored since {}",
+                    "--since is too early: changes are stored since {}",
                     local_time::format(stored)
                 ));
             }
@@ -183,7 +183,7 @@ async fn consume(changes: Changes, name: &str, start: &Start, out: &Output) -> R
     let mut changes = changes.consumer(name).await?;
     if changes.is_new() && start.is_now() && !out.quiet && output::is_stderr_terminal() {
         output::print_message(&format!(
-            "{} is a new consumer and starts now (--after 0: with the oldest stored change)",
+            "{} is a new consumer and starts now (with --after 0, a new consumer starts at the oldest stored change)",
             clean(name)
         ));
     }

@@ -136,6 +136,11 @@ fn failed(error: tenure::Error) -> Failure {
                 "outcome unknown, the change may still happen: {why} (see: tenure cluster status)"
             ),
         ),
+        // The reason names the node, and the field is no word of this command.
+        tenure::Error::Refused(mut refusal) => {
+            refusal.field = None;
+            refusal.into()
+        }
         other => other.into(),
     }
 }

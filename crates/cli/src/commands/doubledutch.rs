@@ -32,5 +32,7 @@ pub(crate) fn is_first_argument(word: &str) -> bool {
 pub(crate) fn explain(arguments: &DoubledutchArgs) -> Result<(), Failure> {
     let words: Vec<_> = arguments.words.iter().map(|word| word.to_string_lossy()).collect();
     let line = words.join(" ");
-    Err(Failure::usage(format!("flags cannot stand before it: tenure doubledutch {line}")))
+    Err(Failure::usage(format!(
+        "doubledutch must be the first argument, as in: tenure doubledutch {line}"
+    )))
 }

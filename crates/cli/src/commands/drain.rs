@@ -25,7 +25,9 @@ pub(crate) struct DrainArgs {
 pub(crate) fn run(arguments: DrainArgs, global: &Global) -> Result<(), Failure> {
     let connection = Connection::new(global)?;
     if connection.settings().url.as_deref().is_some_and(|url| url.contains(',')) {
-        return Err(Failure::usage("TENURE_URL names several servers (choose one: --url URL)"));
+        return Err(Failure::usage(
+            "the URL names several servers, but drain stops only one (choose one: --url URL)",
+        ));
     }
     connection.run(async |connection| {
         let answer = connection.connect().await?.admin().drain(arguments.within).await?;

@@ -66,7 +66,7 @@ pub(crate) fn as_curl(arguments: impl Iterator<Item = OsString>) -> ExitCode {
             ExitCode::FAILURE
         }
         Err(error) => {
-            output::print_message(&format!("cannot start: {error}"));
+            output::print_message(&format!("cannot start the health check: {error}"));
             ExitCode::FAILURE
         }
     }

@@ -59,7 +59,9 @@ pub(crate) fn run(arguments: IncidentsArgs, global: &Global) -> Result<(), Failu
             query.runs_per_job = Some(SHOWN_RUNS_MAX);
         }
         let found = read(&tenure, query, arguments.limit.unwrap_or(limit)).await?;
-        let found = found.ok_or_else(|| Failure::usage("incidents need a newer server"))?;
+        let found = found.ok_or_else(|| {
+            Failure::usage("this server is too old to list incidents (upgrade it)")
+        })?;
         if out.json {
             return out.json(&found.incidents);
         }

@@ -229,7 +229,9 @@ async fn remove(admin: Admin<'_>, arguments: RemoveArgs, out: &Output) -> Result
             let all = names.len();
             Err(Failure::new(
                 Exit::No,
-                format!("{count} of {all} jobs were running or missing, such as {name}"),
+                format!(
+                    "{count} of {all} jobs were not removed because they were running or missing, such as {name}"
+                ),
             ))
         }
         None if out.json => out.json(&serde_json::json!({ "removed": true })),
@@ -244,7 +246,9 @@ async fn names_to_remove(
     let Some(prefix) = arguments.prefix else { return Ok(arguments.names) };
     // An unset variable of a script must not remove all jobs, which would let each run again.
     if prefix.as_str().is_empty() && arguments.state.is_empty() {
-        return Err(Failure::usage("an empty --prefix needs --state"));
+        return Err(Failure::usage(
+            "an empty --prefix would remove all jobs (give a prefix, or add --state)",
+        ));
     }
     let mut query = JobsQuery::default();
     (query.prefix, query.state) = (Some(prefix), state_list(&arguments.state));
@@ -284,7 +288,9 @@ fn no_such_job(name: &LockName) -> Failure {
 fn explain(error: Error) -> Failure {
     match error {
         Error::NotSupported { .. } | Error::Refused(Refusal { code: Code::NotFound, .. }) => {
-            Failure::usage("jobs need servers with format version 6 (until then: tenure ls --jobs)")
+            Failure::usage(
+                "jobs need servers with format version 6 (upgrade all servers; until then, use: tenure ls --jobs)",
+            )
         }
         Error::Refused(Refusal { code: Code::Held, detail, .. }) => Failure::new(
             Exit::No,

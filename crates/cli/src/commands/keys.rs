@@ -123,7 +123,7 @@ enum Role {
 }
 
 fn key_name(text: &str) -> Result<KeyName, String> {
-    KeyName::new(text).map_err(|why| format!("a key's name {why}"))
+    KeyName::new(text).map_err(|why| format!("the key's name {why}"))
 }
 
 /// Runs the subcommand.

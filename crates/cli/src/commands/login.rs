@@ -154,7 +154,10 @@ fn report(connection: &Connection, key: &str, file: &Path) -> Result<(), Failure
     let mut set = Vec::from(OVERRIDING_VARIABLES);
     set.retain(|name| std::env::var_os(name).is_some_and(|value| !value.is_empty()));
     if !set.is_empty() {
-        output::print_message(&format!("variables override this file: unset {}", set.join(" ")));
+        output::print_message(&format!(
+            "environment variables override this login: unset {}",
+            set.join(" ")
+        ));
     }
     Ok(())
 }

@@ -146,7 +146,7 @@ pub(crate) struct Claim {
 
 fn status(text: &str) -> Result<StatusName, String> {
     let status = StatusName::named(&text.to_uppercase());
-    let wrong = || "a status is BUILD, ACTIVE, UPDATING, DELETING or ERROR".to_owned();
+    let wrong = || "the status must be BUILD, ACTIVE, UPDATING, DELETING or ERROR".to_owned();
     status.status().map(|_| status).ok_or_else(wrong)
 }
 
@@ -194,7 +194,7 @@ fn value_of(given: &str) -> Result<Json, Failure> {
 
 fn session() -> Result<SessionHandle, Failure> {
     let handle = std::env::var(grant_variables::SESSION).ok().and_then(|text| text.parse().ok());
-    let missing = "this needs a session in TENURE_SESSION (set inside `tenure lock`)";
+    let missing = "TENURE_SESSION must contain a session (run this command under `tenure lock`, which sets it)";
     handle.ok_or_else(|| Failure::usage(missing))
 }
 

@@ -104,7 +104,8 @@ pub(crate) fn run(arguments: RowlockCommand, global: &Global) -> Result<(), Fail
     Connection::new(&global)?.run(async |connection| {
         let url = connection.settings().url.as_deref().unwrap_or_default();
         if url.is_empty() || url.starts_with("http") {
-            let hint = "set --url or TENURE_ROWLOCK_URL to your database";
+            let hint =
+                "row locks need a SQL database: set --url or TENURE_ROWLOCK_URL to your database";
             return Err(Failure::usage(format!("{hint} (such as postgres://heat@db/heat)")));
         }
         let (database, out) = (Database::connect(url).await?, connection.out());

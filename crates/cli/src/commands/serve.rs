@@ -236,7 +236,7 @@ pub(crate) fn run(arguments: ServeArgs, global: &Global) -> Result<(), Failure> 
     let has_password = config.store.as_ref().is_some_and(|url| url.password.is_some());
     if store_on_the_line && has_password && !global.quiet {
         eprintln!(
-            "tenure: the password in --store is visible in `ps`: use TENURE_STORE or the file"
+            "tenure: the password in --store is visible in `ps`: use TENURE_STORE or the file of --config"
         );
     }
     if peer_secret_on_the_line && !global.quiet {

@@ -52,7 +52,8 @@ pub(crate) struct End {
 fn id(text: &str) -> Result<SessionId, String> {
     // A session secret is `ID.SECRET`. The id is enough, and the secret must not appear in an error message.
     let id = text.split('.').next().unwrap_or_default();
-    id.parse().map_err(|_| "a session's id looks like s-Hk2v9".to_owned())
+    id.parse()
+        .map_err(|_| "a session ID must look like s-Hk2v9 (see: tenure sessions ls)".to_owned())
 }
 
 /// Runs the subcommand.

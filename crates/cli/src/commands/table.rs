@@ -146,7 +146,7 @@ pub(crate) struct ListRows {
 }
 
 pub(super) fn topic(text: &str) -> Result<Topic, String> {
-    Topic::new(text).map_err(|why| format!("a topic {why}"))
+    Topic::new(text).map_err(|why| format!("the topic {why}"))
 }
 
 /// Any JSON, as it was written.
@@ -240,11 +240,14 @@ fn standard_input() -> Result<String, Failure> {
     let cannot = |why: &str| Failure::usage(format!("cannot read the value: {why}"));
     read.map_err(|why| cannot(&why.to_string()))?;
     if bytes.len() > most {
-        return Err(cannot(&format!("it has more than {} bytes", limits::VALUE_BYTES_MAX)));
+        return Err(cannot(&format!(
+            "it must not have more than {} bytes",
+            limits::VALUE_BYTES_MAX
+        )));
     }
     String::from_utf8(bytes).map_err(|error| match error.as_bytes() {
         [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => cannot("it is in UTF-16: save it as UTF-8"),
-        _ => cannot("it is not in UTF-8"),
+        _ => cannot("it is not in UTF-8: save it as UTF-8"),
     })
 }
 
@@ -267,7 +270,7 @@ fn bound(put: &Put) -> Result<Option<tenure::SessionHandle>, Failure> {
         return Ok(None);
     }
     let handle = std::env::var(grant_variables::SESSION).ok().and_then(|text| text.parse().ok());
-    let missing = "--bound needs a session in TENURE_SESSION (set inside `tenure lock`)";
+    let missing = "--bound needs a session in TENURE_SESSION (run this command under `tenure lock`, which sets it)";
     handle.map(Some).ok_or_else(|| Failure::usage(missing))
 }
 

@@ -68,8 +68,7 @@ pub(crate) fn run(arguments: VetArgs, global: &Global) -> Result<(), Failure> {
     };
     let out = Output::new(global.json, global.quiet, global.verbose);
     let runtime = Builder::new_multi_thread().enable_all().build();
-    let runtime = runtime
-        .map_err(|error| Failure::new(Exit::Unavailable, format!("cannot start: {error}")))?;
+    let runtime = runtime.map_err(Failure::cannot_start)?;
     runtime.block_on(check_and_report(Subject::new(url), &options, &out))
 }
 
@@ -78,8 +77,7 @@ async fn check_and_report(
     options: &Options,
     out: &Output,
 ) -> Result<(), Failure> {
-    let cannot = |error| Failure::new(Exit::Unavailable, format!("cannot start: {error}"));
-    let mut signals = Signals::listen().map_err(cannot)?;
+    let mut signals = Signals::listen().map_err(Failure::cannot_start)?;
     let (stop, stopped) = oneshot::channel::<()>();
     let stopped = async {
         if stopped.await.is_err() {

@@ -129,7 +129,8 @@ pub(super) fn receive_input(socket: &BlockingStream) -> io::Result<OwnedFd> {
         RecvAncillaryMessage::ScmRights(mut descriptors) => descriptors.next(),
         _ => None,
     });
-    let input = received.ok_or_else(|| io::Error::other("the wrapper is gone"))?;
+    let input = received
+        .ok_or_else(|| io::Error::other("the tenure process that holds the lock has ended"))?;
     fcntl_setfd(&input, FdFlags::CLOEXEC)?;
     Ok(input)
 }

@@ -209,7 +209,8 @@ fn server_commands_are_rejected_on_a_database() {
     for command in [&["keys", "ls"][..], &["cluster", "status"], &["drain"]] {
         let done = run(&mut file.tenure(command));
         assert_eq!(done.code, 64, "{command:?}: {}", done.stderr);
-        assert!(done.stderr.contains("may need a server"), "{command:?}: {}", done.stderr);
+        let advice = if command[0] == "cluster" { "needs a cluster" } else { "may need a server" };
+        assert!(done.stderr.contains(advice), "{command:?}: {}", done.stderr);
     }
 }
 

@@ -109,3 +109,10 @@ fn guard_proxy_rejects_stale_tokens() {
     proxy.signal(rustix::process::Signal::TERM);
     assert_eq!(proxy.end().code, 0);
 }
+
+#[test]
+fn missing_url_suggests_the_variables_of_psql() {
+    let done = run(&mut guard(&["sql", "--install"]));
+    assert_eq!(done.code, 64, "{}", done.stderr);
+    assert!(done.stderr.contains("--url postgres://"), "{}", done.stderr);
+}

@@ -24,7 +24,8 @@ fn break_needs_the_token_of_the_holder() {
     assert!(broken.contains("broken"), "{broken}");
     assert_eq!(run(&mut server.tenure(["-q", "who", "deploy"])).code, 1);
     let again = run(&mut server.tenure(["break", "deploy", "--token", &wrong, "--reason", "test"]));
-    let message = format!("tenure: deploy: token {wrong} is not that of a holder: ");
+    let message =
+        format!("tenure: deploy: token {wrong} does not hold the lock, so nothing was broken: ");
     assert!(again.code == 1 && again.stderr.starts_with(&message), "{}", again.stderr);
     let why = server.stdout_of(&["why", "deploy"]);
     assert!(why.contains("broken by ") && why.contains(": test"), "{why}");

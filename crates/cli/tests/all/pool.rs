@@ -41,6 +41,7 @@ fn job_that_gives_up_leaves_no_waiter() {
         for wait in ["-n", "-w 0.2"] {
             let done = run(&mut tenure(&server, &format!("{verb} --any a b -E 9 {wait} {rest}")));
             assert!(done.stderr.starts_with("tenure: none of a, b acquired"), "{}", done.stderr);
+            assert!(done.stderr.contains("for example a: held by"), "{}", done.stderr);
             assert_eq!(done.code, 9);
         }
         let job = Process::start(&mut tenure(&server, &format!("{verb} --any a b {rest}")));

@@ -15,7 +15,7 @@ fn row_is_written_conditionally_and_read_back() {
     assert_eq!(server.stdout_of(&["table", "get", "lport", "p1"]).trim(), r#"{"up": true}"#);
     let again = message(&["table", "put", "lport", "p1", "--create", "1"]);
     assert_eq!(again.code, 1, "{}", again.stderr);
-    assert!(again.stderr.starts_with("tenure: lport/p1: there is such a row already"));
+    assert!(again.stderr.starts_with("tenure: lport/p1: the row exists already"));
     let (at, first) = ("--if-revision", first.trim());
     let second =
         server.stdout_of(&["table", "put", "lport", "p1", at, first, "--topic", "t-1", "-5"]);

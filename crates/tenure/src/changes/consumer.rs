@@ -188,7 +188,9 @@ fn begin(
             }
             client.runtime.sleep(conflict_delay(tries, client.runtime.random())).await;
         }
-        let why = format!("{STARTS_MAX} other programs started as this consumer");
+        let why = format!(
+            "other programs keep starting as this consumer ({STARTS_MAX} attempts): give each program its own consumer name"
+        );
         Err(Error::Unavailable { retry_after: STORE_INTERVAL, why })
     })
 }
@@ -248,12 +250,12 @@ impl PositionWriter {
                 Ok(())
             }
             Some(Err(failure)) if failure.is_row_conflict() => {
-                let detail = "another program continues as this consumer";
+                let detail = "another program continues as this consumer: give each program its own consumer name";
                 Err(Refusal::new(Code::Conflict, detail).into())
             }
             Some(Err(failure)) => Err(failure.into()),
             None => {
-                let why = "the last position was not stored in time".into();
+                let why = "the consumer's last position was not stored in time, so its next start may repeat some changes".into();
                 Err(Error::Unavailable { retry_after: Duration::ZERO, why })
             }
         }

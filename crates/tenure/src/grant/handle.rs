@@ -36,7 +36,9 @@ impl GrantHandle {
     pub(crate) fn open(&self) -> Result<(LockName, Token, Lease), Error> {
         let name = LockName::new(&self.name).map_err(|why| Refusal::text("name", &why))?;
         let token = self.tokens.get(&self.name).copied().unwrap_or_default();
-        let lease = self.lease.parse().map_err(|_| Refusal::field("lease", "is not a lease"))?;
+        let lease = self.lease.parse().map_err(|_| {
+            Refusal::field("lease", "must be 32 letters and digits: pass the handle on unchanged")
+        })?;
         Ok((name, Token::new(token), lease))
     }
 

@@ -165,7 +165,7 @@ impl Client {
         let mut found = self.cleanup.unresolved.lock().clone();
         found.retain(|one| one.request == *request);
         if found.is_empty() {
-            let detail = "no request with an unknown outcome has this id";
+            let detail = "no request with an unknown outcome has this id: pass the id of an `Error::Unknown` of this client, once";
             return Err(Refusal::new(Code::NotFound, detail).into());
         }
         for unresolved in found {

@@ -91,7 +91,7 @@ impl Failure {
     }
 
     pub(crate) fn panicked() -> Self {
-        Failure::Unknown("a panic while the request was sent".into())
+        Failure::Unknown("this program panicked while the request was sent".into())
     }
 
     /// The refusal of the rules, if it is one.
@@ -194,7 +194,7 @@ impl Failure {
             Failure::Unavailable { why, .. } => Failure::Unknown(why),
             // Perhaps the row met the condition and was written, and another client has written it since.
             failure if failure.is_row_conflict() => Failure::Unknown(
-                "the row has been written since, perhaps by this request first".into(),
+                "a response was lost, and the row has changed since: read it to see whether this write took effect".into(),
             ),
             failure => failure,
         }
@@ -284,20 +284,26 @@ fn into_error(denied: Denied) -> Error {
         Denied::AlreadyHeld(token) => {
             refused(Code::AlreadyHeld, format!("this owner has the lock already (token {token})"))
         }
-        Denied::CapacityMismatch(has) => {
-            refused(Code::CapacityMismatch, format!("the lock is busy with {} permits", has.get()))
-        }
+        Denied::CapacityMismatch(has) => refused(
+            Code::CapacityMismatch,
+            format!(
+                "the lock is in use with {} permits: request it with the same number",
+                has.get()
+            ),
+        ),
         Denied::Finished(ended, Force { by: None, .. }) => {
-            refused(Code::RequestFinished, format!("the request is over: {ended}"))
+            refused(Code::RequestFinished, format!("the request has already ended: {ended}"))
         }
-        Denied::Finished(ended, force) => {
-            refused(Code::RequestFinished, format!("the request is over: {ended} by {force}"))
-        }
-        Denied::RowExists(_) => refused(Code::Exists, "there is such a row already".into()),
+        Denied::Finished(ended, force) => refused(
+            Code::RequestFinished,
+            format!("the request has already ended: {ended} by {force}"),
+        ),
+        Denied::RowExists(_) => refused(Code::Exists, "the row exists already".into()),
         Denied::RowAbsent => refused(Code::Absent, "there is no such row".into()),
-        Denied::RowConflict(revision) => {
-            refused(Code::Conflict, format!("the row has another revision: {}", revision.0))
-        }
+        Denied::RowConflict(revision) => refused(
+            Code::Conflict,
+            format!("the row has changed and now has revision {}: read it again", revision.0),
+        ),
         Denied::Lost(reason) => refused(Code::Lost, format!("the grant is lost: {reason}")),
         Denied::Owned(busy) => refused(Code::Owned, format!("the resource is {busy}")),
         Denied::WrongState(status) => {

@@ -247,7 +247,7 @@ fn checked(call: HttpCall) -> Result<HttpCall, Failure> {
     if call.has_dot_segment() {
         return Err(Failure::Refused(Refusal::field(
             "name",
-            "`.` and `..` get lost in URLs, so nothing is found by such a name; a lock of that name ends with its \
+            "a name must not be `.` or `..`, which get lost in URLs; a lock of that name ends with its \
              session (see: tenure sessions ls)",
         )));
     }

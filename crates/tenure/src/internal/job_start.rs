@@ -229,7 +229,7 @@ impl Start {
         let deadline = client.now() + client.options.retry.outage;
         let valid = client.runtime.until(deadline, session.state.revalidated(validity)).await;
         valid
-            .ok_or_else(|| Failure::unavailable("no response in time"))?
+            .ok_or_else(|| Failure::unavailable("the server did not respond in time"))?
             .map_err(Denied::SessionEnded)?;
         let pending = PendingRequests::new(client.clone(), Vec::new());
         Ok(Granted { answer, validity, session: Some(session.state.clone()), pending })

@@ -30,9 +30,9 @@ impl Namespace {
         let prefix = self.0.as_str();
         TableName::new(format!("{prefix}{name}")).map_err(|why| match why {
             BadText::Forbidden(_) if TableName::new(name).is_ok() => {
-                let why = "has letters, digits, `.`, `_` and `-` only: use one such as `staging.`";
-                let detail =
-                    format!("the URL's prefix `{prefix}` cannot stand before a table, which {why}");
+                let detail = format!(
+                    "the URL's prefix `{prefix}` cannot be used with tables: it must have only letters, digits, `.`, `_` and `-`, as in `staging.`"
+                );
                 Refusal::new(Code::BadRequest, detail)
             }
             why => Refusal::text("table", &why),

@@ -175,7 +175,9 @@ impl PoolCall {
         let (Some(name), Some(lease), Some(session)) =
             (answer.name.clone(), answer.lease, granted.session.clone())
         else {
-            return Err(Failure::NotUnderstood("a grant without its lock or lease".into()));
+            return Err(Failure::NotUnderstood(
+                "the server granted a lock, but sent no name or no lease".into(),
+            ));
         };
         let completed = match lifetime {
             Lifetime::Ttl(_) | Lifetime::Raw(_) => {
@@ -212,7 +214,7 @@ fn members_of(body: &AcquireRequest) -> Result<Vec<LockName>, Refusal> {
         return Err(Refusal::field(field, "cannot be used for a pool"));
     }
     if !(1..=MEMBERS_MAX).contains(&locks.len()) {
-        let detail = format!("a pool has 1 to {MEMBERS_MAX} members, not {}", locks.len());
+        let detail = format!("a pool must have 1 to {MEMBERS_MAX} members, not {}", locks.len());
         return Err(Refusal::new(Code::BadRequest, detail));
     }
     let mut seen = BTreeSet::new();

@@ -180,10 +180,10 @@ impl Router {
                 biased;
                 result = attempt(route.connection.clone()) => result,
                 () = self.left(kind, first, route.number) => {
-                    return Err(Failure::Unknown("no response; another connection is used now".into()));
+                    return Err(Failure::Unknown("no response from the server; the client has switched to another connection".into()));
                 }
                 () = self.not_probed(route.number), if is_detour => {
-                    return Err(Failure::Unknown("no response; another connection is in use".into()));
+                    return Err(Failure::Unknown("no response from the server; the client uses another connection".into()));
                 }
             };
             let failure = match result {

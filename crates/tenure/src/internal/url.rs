@@ -48,7 +48,7 @@ const DATABASES: &[&str] = tenure_store::DATABASE_DRIVERS;
 
 /// The URL of a backend is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{url}` is not a URL of Tenure: {why}")]
+#[error("`{url}` is not a valid Tenure URL: {why}")]
 pub struct BadUrl {
     url: String,
     why: String,
@@ -74,7 +74,7 @@ pub(crate) fn parse(url: &str) -> Result<Target, BadUrl> {
             // `file:///var/lib/x` and `file:/var/lib/x` are the same directory.
             let path = path.strip_prefix("//").unwrap_or(path);
             if path.is_empty() {
-                return Err(bad("the directory is missing"));
+                return Err(bad("a directory must follow, as in file:/var/lib/tenure"));
             }
             Ok(Target { location: Location::Directory(PathBuf::from(path)), prefix })
         }
@@ -135,7 +135,7 @@ fn servers(url: &str) -> Result<Target, String> {
         places.push(base.trim_end_matches('/').to_owned());
     }
     if places.len() > SERVERS_MAX {
-        return Err(format!("at most {SERVERS_MAX} servers"));
+        return Err(format!("it must name at most {SERVERS_MAX} servers"));
     }
     let prefix = prefix.unwrap_or_else(no_prefix);
     Ok(Target { location: Location::Servers(places), prefix })
@@ -163,7 +163,7 @@ fn check_base(base: &str) -> Result<(), String> {
         return Err(format!("`{port}` is not a port"));
     }
     if base.contains(char::is_whitespace) || base.contains('#') {
-        return Err("it contains a blank or a #".into());
+        return Err("it must not contain a blank or a #".into());
     }
     Ok(())
 }
@@ -173,7 +173,7 @@ fn split_query(text: &str) -> Result<(&str, Prefix), String> {
     let mut prefix = None;
     for part in query.split('&').filter(|p| !p.is_empty()) {
         let Some(value) = part.strip_prefix("prefix=") else {
-            return Err("the only parameter is prefix".into());
+            return Err("it must have no parameter other than prefix".into());
         };
         if prefix.is_some() {
             return Err("prefix is given twice".into());

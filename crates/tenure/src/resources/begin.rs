@@ -109,7 +109,7 @@ fn begin(
                 Ok(view) => {
                     pending.settle();
                     let Some(token) = view.token else {
-                        let why = "a work without a token".to_owned();
+                        let why = "the server began the operation, but sent no token".to_owned();
                         return Err(Error::NotUnderstood { why }.into());
                     };
                     return Ok((view, Ownership::new(client, session, name, token)));

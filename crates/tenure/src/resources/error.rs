@@ -26,7 +26,7 @@ pub enum BeginError {
     #[error("the resource is {0}")]
     WrongState(StatusName),
     /// The resource has been changed since that revision: read it again.
-    #[error("the resource was changed meanwhile (revision {})", .revision.0)]
+    #[error("the resource was changed meanwhile (revision {}): read it again", .revision.0)]
     Conflict {
         /// Its present revision.
         revision: Revision,
@@ -61,7 +61,7 @@ impl From<Refusal> for BeginError {
 pub enum WorkError {
     /// The session has ended, and another program may continue the work. If the other system refuses old tokens, it has
     /// refused all that this program did since.
-    #[error("the work is lost: {0}")]
+    #[error("this program no longer owns the operation on the resource: {0}")]
     Lost(LossReason),
     /// Everything else. [`Error::Unknown`]: the result may have been stored. The library keeps trying to end the work
     /// as failed, which changes nothing if it was.

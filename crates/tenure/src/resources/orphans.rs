@@ -109,7 +109,9 @@ fn claim(
                 None => Err(match session.ended() {
                     // Operations that the session has taken over are orphans again.
                     Some(end) => Failure::from(Denied::SessionEnded(end)),
-                    None => Failure::Unknown("no answer before the session ended".into()),
+                    None => Failure::Unknown(
+                        "the server did not respond before the session ended".into(),
+                    ),
                 }),
             };
             match claimed {

@@ -10,7 +10,7 @@ use crate::internal::{Denied, Failure};
 #[non_exhaustive]
 pub enum WriteError {
     /// The row to be created exists already.
-    #[error("there is such a row already (revision {})", .revision.0)]
+    #[error("the row exists already (revision {})", .revision.0)]
     Exists {
         /// Its present revision.
         revision: Revision,
@@ -19,7 +19,7 @@ pub enum WriteError {
     #[error("there is no such row")]
     Absent,
     /// The row has been written since that revision: read it again.
-    #[error("the row was written meanwhile (revision {})", .revision.0)]
+    #[error("the row was written meanwhile (revision {}): read it again", .revision.0)]
     Conflict {
         /// Its present revision.
         revision: Revision,

@@ -39,8 +39,9 @@ impl Message {
 
     /// Deserializes it.
     pub fn read<T: DeserializeOwned>(&self) -> Result<T, Error> {
-        let strange =
-            |why| Error::NotUnderstood { why: format!("a message of {}: {why}", self.topic()) };
+        let strange = |why| Error::NotUnderstood {
+            why: format!("cannot deserialize a message of {}: {why}", self.topic()),
+        };
         serde_json::from_str(self.json()).map_err(strange)
     }
 }

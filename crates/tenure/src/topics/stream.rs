@@ -120,7 +120,11 @@ impl Reader {
                 Some(heard) => {
                     unconfirmed -= usize::from(matches!(heard?, ListenerEvent::Listening(_)))
                 }
-                None => return Err(Failure::Unknown("the stream ended before it was open".into())),
+                None => {
+                    return Err(Failure::Unknown(
+                        "the connection ended before the server confirmed the subscription".into(),
+                    ));
+                }
             }
         }
         Ok(stream)

@@ -46,8 +46,7 @@ pub(super) fn run(into: Destination, global: &Global) -> Result<(), Failure> {
 }
 
 async fn back_up(into: Destination, connection: &Connection) -> Result<(), Failure> {
-    let cannot = |error| Failure::new(Exit::Unavailable, format!("cannot start: {error}"));
-    let mut signals = Signals::listen().map_err(cannot)?;
+    let mut signals = Signals::listen().map_err(Failure::cannot_start)?;
     let writing = async {
         let tenure = connection.connect().await?;
         if into.file.as_os_str() == "-" {
@@ -117,14 +116,16 @@ async fn write(backup: Backup, into: Destination, out: &Output) -> Result<(), Fa
 pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure> {
     let Restore { file, data, epoch } = restore;
     if file.as_os_str() == "-" && io::stdin().is_terminal() {
-        return Err(Failure::usage("a backup cannot be typed: give a file, or use a pipe"));
+        return Err(Failure::usage(
+            "a backup cannot be read from a terminal: give a file, or use a pipe",
+        ));
     }
     // No shell expands the `~` of `--data=~/locks`, and `serve` does.
     let data = &resolve_paths(|paths| Ok(paths.with_home(data)))?;
     let restored = tenure_server::restore(file, data, *epoch)?;
     if restored.is_unused {
         output::print_message(
-            "warning: this is the backup of an empty server, which knows no earlier token",
+            "warning: this is the backup of an empty server, which knows no earlier token (check that it is the right file)",
         );
     }
     let (epoch, stats) = (restored.epoch, restored.stats);
@@ -151,10 +152,10 @@ pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure>
         epoch + 1
     ));
     output::print_message(
-        "later changes are undone: a removed API key works again, and a job can run again in its period",
+        "all changes since the backup are undone: a removed API key works again, and a job can run again in its period",
     );
     output::print_message(
-        "a backup has no file api-key: start the server with its earlier key, in that file or in --api-key-file",
+        "the backup does not contain the file api-key: start the server with its earlier key, in that file or in --api-key-file",
     );
     Ok(())
 }

@@ -8,6 +8,7 @@ use tokio::time::timeout;
 use super::block_on;
 use crate::arguments::Global;
 use crate::failure::{Exit, Failure};
+use crate::output::format_duration;
 
 /// Time limit for the connection and the response, unless `--connect-timeout` is given.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -18,7 +19,11 @@ pub(super) fn with_timeout<T>(
     request: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     let within = global.connect_timeout.unwrap_or(ANSWER_TIMEOUT);
-    let silent = |_| Failure::new(Exit::Unavailable, "no response in time (safe to repeat)");
+    let why = format!(
+        "no response from the database within {} (check --url, or raise --connect-timeout; the command is safe to repeat)",
+        format_duration(within)
+    );
+    let silent = |_| Failure::new(Exit::Unavailable, &why);
     block_on(async { timeout(within, request).await.map_err(silent)? })
 }
 

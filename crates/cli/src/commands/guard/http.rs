@@ -59,7 +59,7 @@ pub(super) fn run(arguments: &HttpGuardArgs, global: &Global) -> Result<(), Fail
         let upstream = upstream.map_err(|error| Failure::usage(error.to_string()))?;
         let marks = resolve_paths(|paths| paths.data(&arguments.marks, Path::exists))?;
         let marks = Marks::open(marks).map_err(|error| {
-            Failure::new(Exit::Unavailable, format!("cannot open the marks file: {error}"))
+            Failure::new(Exit::Unavailable, format!("cannot open the file of --marks: {error}"))
         })?;
         let guard = GuardLayer::new(Arc::new(marks)).patience(within + EARLIER_HOLDERS_MARGIN);
         let mut signals = Signals::listen().map_err(unusable)?;
@@ -85,7 +85,7 @@ pub(super) fn run(arguments: &HttpGuardArgs, global: &Global) -> Result<(), Fail
 }
 
 async fn listen(address: SocketAddr) -> Result<TcpListener, Failure> {
-    let cannot = |error| format!("cannot listen on {address}: {error}");
+    let cannot = |error| format!("cannot listen on {address}: {error} (choose another --listen)");
     TcpListener::bind(address).await.map_err(|error| Failure::new(Exit::Unavailable, cannot(error)))
 }
 

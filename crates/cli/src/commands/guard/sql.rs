@@ -2,13 +2,15 @@
 
 use clap::Args;
 use serde_json::json;
+use tenure::config::shown;
 use tenure_guard::sql;
+use tenure_store::StoreUrl;
 
 use super::database::with_timeout;
 use crate::arguments::Global;
 use crate::connection::resolve_paths;
 use crate::failure::Failure;
-use crate::output::Output;
+use crate::output::{Output, clean};
 
 /// Protect a SQL database: compare the token in the transaction that writes
 ///
@@ -44,7 +46,9 @@ pub(crate) struct SqlGuardArgs {
 /// Installs or shows it.
 pub(super) fn run(arguments: &SqlGuardArgs, global: &Global) -> Result<(), Failure> {
     let Some(script) = sql::script(&arguments.url) else {
-        return Err(Failure::usage("the URL must begin with postgres:, mysql: or sqlite:"));
+        return Err(Failure::usage(
+            "--url must begin with postgres:, mysql: or sqlite:, as in sqlite:app.db",
+        ));
     };
     let out = Output::new(global.json, global.quiet, global.verbose);
     if arguments.show {
@@ -61,6 +65,17 @@ pub(super) fn run(arguments: &SqlGuardArgs, global: &Global) -> Result<(), Failu
     } else if out.quiet {
         Ok(())
     } else {
-        out.line("tenure_guard is installed (how to call it: tenure guard sql --help)")
+        let place =
+            if out.is_interactive() { format!(" in {}", describe(&url)) } else { String::new() };
+        out.line(&format!(
+            "tenure_guard is installed{place} (how to call it: tenure guard sql --help)"
+        ))
     }
+}
+
+/// The database of a URL, completed by the variables of `psql`, and without the password.
+fn describe(url: &str) -> String {
+    let is_file = url.to_ascii_lowercase().starts_with("sqlite");
+    let server = if is_file { None } else { StoreUrl::for_guard(url).ok() };
+    clean(&server.map_or_else(|| shown(url), |server| server.to_string()))
 }

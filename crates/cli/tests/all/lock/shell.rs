@@ -87,7 +87,8 @@ fn rejected_field_is_named_once() {
     let server = Server::start();
     let done = run(&mut server.tenure(["acquire", "a", "--ttl", "400d"]));
     assert_eq!(done.code, 64, "{}", done.stderr);
-    assert_eq!(done.stderr.matches("`ttl`").count(), 1, "{}", done.stderr);
+    assert_eq!(done.stderr.matches("ttl").count(), 1, "{}", done.stderr);
+    assert!(done.stderr.contains("--ttl"), "{}", done.stderr);
 }
 
 #[test]

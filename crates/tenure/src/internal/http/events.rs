@@ -95,10 +95,16 @@ impl Reading {
                 Some(Ok(Some(bytes))) => self.parser.feed(&bytes),
                 Some(Ok(None)) => return Ok(None),
                 Some(Err(why)) => return Err(Failure::Unknown(why)),
-                None => return Err(Failure::Unknown("the stream is silent".into())),
+                None => {
+                    return Err(Failure::Unknown(
+                        "the server has stopped sending on the event stream".into(),
+                    ));
+                }
             }
             if self.parser.is_too_long() {
-                return Err(Failure::NotUnderstood("an event is too long".into()));
+                return Err(Failure::NotUnderstood(
+                    "the server sent an event that is too long for this client".into(),
+                ));
             }
         }
     }

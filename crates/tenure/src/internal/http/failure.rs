@@ -36,9 +36,12 @@ fn failure(status: u16, retry_after: Duration, body: &[u8]) -> Failure {
 /// The failure of a call whose response has the status of a success, but not the body. It is repeated if it may be.
 pub(crate) fn of_foreign_body(failure: Failure, kind: CallKind) -> Failure {
     match failure {
-        Failure::NotUnderstood(why) if kind != CallKind::AtMostOnce => {
-            of_proxy(format!("status 200 without a response of Tenure: {why}"), Duration::ZERO)
-        }
+        Failure::NotUnderstood(why) if kind != CallKind::AtMostOnce => of_proxy(
+            format!(
+                "status 200, but not the response that Tenure sends ({why}); the URL must have no path, unless a proxy needs one"
+            ),
+            Duration::ZERO,
+        ),
         failure => failure,
     }
 }
@@ -70,12 +73,12 @@ pub(super) fn redirected(server: &str, status: u16, to: Option<&str>) -> Failure
     if server.starts_with("http:") && to.starts_with("https:") && host(server) == host(to) {
         let end = to.match_indices('/').nth(2).map_or(to.len(), |(at, _)| at);
         return unsent::of_settings(format!(
-            "{server} leads to {}: use that URL (status {status})",
+            "{server} redirects to {}: use that URL (status {status})",
             &to[..end]
         ));
     }
     of_proxy(
-        format!("{server} leads to {to}, which is not a Tenure server (status {status})"),
+        format!("{server} redirects to {to}, which is not a Tenure server (status {status})"),
         Duration::ZERO,
     )
 }

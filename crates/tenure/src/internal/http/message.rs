@@ -118,7 +118,8 @@ impl FromHttp for Done {
 /// The body is the row's value; everything else is in the headers.
 impl FromHttp for RowFound {
     fn from_http(answer: &HttpAnswer) -> Result<RowFound, Failure> {
-        let strange = |what: &str| Failure::NotUnderstood(format!("a row without {what}"));
+        let strange =
+            |what: &str| Failure::NotUnderstood(format!("the server sent a row without {what}"));
         let revision = answer.header("etag").and_then(|tag| tag.trim_matches('"').parse().ok());
         let text = std::str::from_utf8(&answer.body).ok();
         Ok(RowFound {

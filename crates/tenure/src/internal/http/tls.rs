@@ -123,7 +123,9 @@ impl Credentials {
 pub(crate) fn route(way: &Way) -> Result<(Option<Proxy>, HeaderMap), ConfigError> {
     let wrong = |variable, why| ConfigError::Variable { variable, why };
     let proxy = way.proxy.as_ref().map(Proxy::all).transpose();
-    let proxy = proxy.map_err(|_| wrong("TENURE_PROXY", "is not the URL of a proxy"))?;
+    let proxy = proxy.map_err(|_| {
+        wrong("TENURE_PROXY", "must be the URL of a proxy, such as http://proxy:3128")
+    })?;
     if let Some(why) = header_fault(&way.headers) {
         return Err(wrong("TENURE_HEADERS", why));
     }
@@ -134,7 +136,8 @@ pub(crate) fn route(way: &Way) -> Result<(Option<Proxy>, HeaderMap), ConfigError
             return Err(wrong("TENURE_HEADERS", "has a header that cannot be sent"));
         };
         if name == AUTHORIZATION {
-            let why = "has Authorization, which carries the API key: use another header";
+            let why =
+                "must not contain Authorization, which carries the API key: use another header";
             return Err(wrong("TENURE_HEADERS", why));
         }
         value.set_sensitive(true);

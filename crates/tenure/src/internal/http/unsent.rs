@@ -135,7 +135,7 @@ fn certificate(why: &CertificateError) -> String {
 fn refused_client(alert: AlertDescription) -> Option<String> {
     match alert {
         AlertDescription::CertificateRequired => {
-            Some("it wants a certificate of this client (TENURE_CERT and TENURE_KEY)".to_owned())
+            Some("it requires a client certificate (set TENURE_CERT and TENURE_KEY)".to_owned())
         }
         AlertDescription::BadCertificate
         | AlertDescription::UnsupportedCertificate
@@ -149,7 +149,7 @@ fn refused_client(alert: AlertDescription) -> Option<String> {
              tls.client_ca of the server)"
         )),
         AlertDescription::ProtocolVersion | AlertDescription::HandshakeFailure => {
-            Some(format!("it speaks no TLS that this client knows: {alert:?}"))
+            Some(format!("it supports no TLS version or cipher of this client: {alert:?}"))
         }
         _ => None,
     }

@@ -145,8 +145,9 @@ impl WebSocket {
     /// Sends a request whose response is a stream.
     pub(super) async fn open_stream(self: Arc<Self>, call: &HttpCall) -> Result<Parts, Failure> {
         let (Received { parts, .. }, _request) = self.send(call, ANSWER_MAX).await?;
-        let received =
-            parts.ok_or_else(|| Failure::NotUnderstood("the response is no stream".into()))?;
+        let received = parts.ok_or_else(|| {
+            Failure::NotUnderstood("the server did not open the requested event stream".into())
+        })?;
         Ok(Parts { received, _request })
     }
 
@@ -171,7 +172,7 @@ impl WebSocket {
             }
             response
         });
-        let broken = |_| Err(Failure::Unknown("the connection broke".into()));
+        let broken = |_| Err(Failure::Unknown("the connection to the server broke".into()));
         let received = response.await.unwrap_or_else(broken)?;
         request.has_ended = received.parts.is_none();
         Ok((received, request))
@@ -221,7 +222,7 @@ async fn run(socket: Socket, shared: Arc<Shared>) {
         why = receive(source, &shared) => why,
         why = send(&mut sink, &shared) => why,
         why = watch_time(&shared) => why,
-        () = shared.dropped.notified() => "the connection is not used any more".to_owned(),
+        () = shared.dropped.notified() => "the client has closed this connection to the server".to_owned(),
     };
     shared.pending.lock().fail_all(&why);
     shared.runtime.until(shared.runtime.now() + ANSWER_MAX, sink.close()).await;

@@ -95,7 +95,9 @@ impl RetryState {
     /// The caller's time is over while an attempt may be in flight. Returns the failure for the caller.
     pub(crate) fn interrupt(&mut self) -> Failure {
         self.may_have_happened = true;
-        Failure::Unknown(self.outage.take().unwrap_or_else(|| "no response in time".into()))
+        Failure::Unknown(
+            self.outage.take().unwrap_or_else(|| "the server did not respond in time".into()),
+        )
     }
 
     /// What to do after an attempt that was sent at `sent` and has failed.

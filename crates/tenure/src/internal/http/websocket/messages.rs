@@ -54,7 +54,7 @@ fn also_null<'a, D: Deserializer<'a>>(field: D) -> Result<Option<&'a RawValue>, 
 /// Reads a message. Unknown fields, from later servers, are ignored.
 pub(super) fn read_events(message: &Utf8Bytes) -> Result<Vec<ResponseEvent>, String> {
     let events: Vec<RawResponse<'_>> = serde_json::from_str(message)
-        .map_err(|error| format!("the server sent something else than responses: {error}"))?;
+        .map_err(|error| format!("the server sent an invalid WebSocket message: {error}"))?;
     Ok(events.into_iter().map(|raw| raw.into_event(message.as_ref())).collect())
 }
 
