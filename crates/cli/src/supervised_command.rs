@@ -1,4 +1,16 @@
 //! Runs a command while it holds a grant, and stops it before the grant can end.
+//!
+//! The command knows nothing of the lock, and this process, the *wrapper*, may be frozen or killed at any time. Yet the
+//! command must have ended before the lock expires. So the wrapper does not start it itself. A second process, the
+//! [`Watchdog`], does, and works as a *dead man's switch*: it stops the command at a [`Deadline`] unless the wrapper
+//! sends a later one. Except with `--no-kill`, no deadline lies after the end of the grant's validity.
+//!
+//! For example, the grant is valid for 20 more seconds, and the grace is 5 s. The watchdog is told to send SIGTERM in
+//! 15 s and SIGKILL in 20 s. Each renewal moves both times. If the server or the wrapper falls silent, they stay, and
+//! the command ends in time. If an operator breaks the lock, the wrapper moves SIGTERM to now.
+//!
+//! The wrapper in turn kills the command if the watchdog dies or misses the deadline. It also forwards signals, hands
+//! over the terminal, and releases the grant after the command has ended.
 
 mod foreground;
 mod signals;
@@ -34,7 +46,7 @@ const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
 const DEADLINE_CHANGE_MIN: Duration = Duration::from_millis(2);
 /// How late the watchdog may report the end of the command. Then the wrapper ends the process group itself.
 const WATCHDOG_DELAY_MAX: Duration = Duration::from_millis(100);
-/// Checks for the end of a killed process group.
+/// How many times to check whether a killed process group is gone.
 const EXIT_CHECKS_MAX: u32 = 25;
 /// Consecutive checks that must find the watchdog late: a wrapper that was frozen has unread messages first.
 const WATCHDOG_DELAYS_MAX: u32 = 2;
@@ -48,7 +60,8 @@ const INTERRUPTING_SIGNALS: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::QU
 pub(crate) struct SupervisedCommand {
     /// The program and its arguments; not empty.
     pub(crate) command: Vec<OsString>,
-    /// The note of the grant, if it may be changed to show in the history that the command was stopped.
+    /// The note of the grant, to which "stopped" is added for the history if the lock is lost. `None`: it must not
+    /// change.
     pub(crate) note: Option<Note>,
     /// Present if the grant is that of a scheduled job, which records the outcome.
     pub(crate) job: Option<SupervisedJob>,
@@ -75,9 +88,9 @@ pub(crate) struct SupervisedJob {
 
 /// The result of [`run_with_outcome`].
 pub(crate) struct RunEnd {
-    /// It does not count if the grant was lost.
+    /// How the command ended. If the grant was lost, the caller reports that instead.
     pub(crate) outcome: RunOutcome,
-    /// Without the release.
+    /// How long the command ran.
     pub(crate) took: Duration,
     /// The result of [`run`].
     pub(crate) status: Result<u8, Failure>,
@@ -492,7 +505,8 @@ impl Supervisor<'_> {
     }
 }
 
-/// Releases a grant. Without a server that lasts as long as the grant, so a signal ends the wait, with `None`.
+/// Releases a grant. While the server is away, that is repeated until the grant expires. So a signal ends the wait, and
+/// the result is then `None`.
 async fn release(
     grant: Grant,
     outcome: RunOutcome,
@@ -508,7 +522,7 @@ async fn release(
 /// Changes the note and then releases, even if the grant is lost here. Returns the loss if the server reports one.
 async fn release_with_note(tenure: &Tenure, grant: Grant, note: Option<Note>) -> Option<Loss> {
     let limit = validity(&grant) + GIVE_UP_TIMEOUT;
-    // If one of several locks were named and had forgotten the lease, the others would stay held.
+    // Name the lock only if it is the only one. If the named lock was broken, the server would leave the others held.
     let raw = raw_calls(tenure, (grant.tokens().len() == 1).then(|| grant.name()));
     // A dropped grant is released in the background, which could overtake the note.
     let lease = grant.into_lease();

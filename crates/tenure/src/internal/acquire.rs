@@ -1,5 +1,17 @@
-//! Acquires locks: sends the request, repeats it under the same ID until it is answered, and gives it up if the caller
-//! stops waiting.
+//! Acquires locks over a network that can lose any request or response.
+//!
+//! Without a response, the client cannot tell whether it holds the lock. A grant that no caller knows of would be
+//! renewed with the session, and block others for as long as the program runs. So the invariant is: each request that
+//! may have reached the server either ends as a grant in the caller's hands, or is known to hold nothing, or is
+//! cancelled.
+//!
+//! The request ID is an *idempotency key*: the server answers a repeated request with the same grant or place in the
+//! queue. [`PendingRequests`] is a *drop guard*, which cancels the request in the background unless it is *settled*
+//! first. There are three levels. A call (`Acquisition::run`) takes a new ID only if the old request was refused or has
+//! ended. A request (`Acquisition::request`) has one ID and one guard. Its [`attempts`] repeat it after failures.
+//!
+//! For example, the server grants a lock, and the response is lost. The next attempt has the same ID, and gets that
+//! grant. If the caller drops its future instead, the guard sends a release with that ID, which frees the lock.
 
 mod attempts;
 pub(super) mod backlog;
@@ -28,7 +40,7 @@ pub(super) const NEW_IDS_MAX: u32 = 3;
 /// A shorter rest of a wait is not worth a new request: the clocks of client and server differ.
 const WAIT_LEFT_MIN: Duration = Duration::from_millis(250);
 
-/// What a grant lasts as long as.
+/// What keeps a grant alive.
 #[derive(Clone)]
 pub(crate) enum Lifetime {
     /// The client's own session.
@@ -57,7 +69,7 @@ impl Granted {
 }
 
 impl Lifetime {
-    /// The ID of a new request, and when there is no need to give it up any more.
+    /// The ID for a new request, and until when a failed cancellation of it has to be repeated.
     async fn begin_request(
         &self,
         client: &Arc<Client>,
@@ -104,7 +116,7 @@ struct Acquisition {
     lifetime: Lifetime,
     began: Moment,
     wait: Option<Duration>,
-    /// `None`: it does not use the session's wait.
+    /// Its place among this client's callers of the same lock. `None`: it does not use the session's wait.
     position: Option<Position>,
     /// Why it had to wait, when the server last said so.
     held: Option<Held>,
@@ -124,14 +136,15 @@ impl Acquisition {
                     self.body.under = None
                 }
                 _ if self.body.request_id.is_some() => return Err(failure),
-                // The request or its session has ended. A new request also learns the present holders.
+                // The request or its session has ended, so this ID can never be granted. Begin again with a new one.
                 Some(Denied::Finished(..) | Denied::SessionEnded(_)) if new_ids < NEW_IDS_MAX => {
                     if new_ids > 0 {
                         self.client.back_off(&mut backoff, Duration::ZERO).await;
                     }
                     new_ids += 1;
                 }
-                // For example, the longest wait that a server allows is over.
+                // The server has ended the wait before the caller would, for example at the longest wait that it
+                // allows.
                 Some(Denied::TimedOut(_) | Denied::Finished(..)) if has_time => {
                     let delay = backoff.next(Duration::ZERO, self.client.runtime.random());
                     self.client.runtime.sleep(delay.min(WAIT_LEFT_MIN)).await;
@@ -191,7 +204,7 @@ impl Acquisition {
             None => attempts::with_held_request(client, body, state).await?,
         };
         if let Some(session) = session {
-            // A grant in a session that is overdue would be lost at once.
+            // If the session's renewals are overdue, the grant would be lost at once. So wait for a keep-alive first.
             session.revalidated(validity).await.map_err(Denied::SessionEnded)?;
         }
         Ok((answer, validity))
@@ -214,7 +227,8 @@ impl Acquisition {
         self.wait.map(|wait| wait.saturating_sub(self.client.now().since(self.began)))
     }
 
-    /// The server knows only how long the last request has waited.
+    /// The failure at the end of the caller's wait. It has the whole time: the server knows only that of the last
+    /// request.
     fn timed_out(&self, held: Held) -> Failure {
         let waited = held.waited.max(self.wait.unwrap_or_default());
         Denied::TimedOut(Held { waited, ..held }).into()
@@ -269,7 +283,7 @@ pub(crate) fn take_over(
                     }
                     new_ids += 1;
                 }
-                // The request ends only with the grant.
+                // A finished hand-over means that the grant which it made has ended, too.
                 Some(Denied::Finished(..) | Denied::SessionEnded(_)) => {
                     return Err(Denied::Lost(LossReason::Unknown).into());
                 }

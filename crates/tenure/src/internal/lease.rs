@@ -12,6 +12,11 @@
 //! The last two are final. In particular, a renewal that is answered after the validity has ended does not bring a grant
 //! back: the program may have been told that it is lost. An upgrade changes the tokens of a grant and nothing else.
 //!
+//! The invariant is that the program learns of a loss before the server lets the lease expire, even without a network.
+//! So the [`Validity`] counts from when a renewal was sent, and grants are lost a *grace* before its end, which gives
+//! their work time to stop. For example, a renewal is sent at 0 s, and its answer at 2 s promises 20 s. With a grace of
+//! 5 s and no further answer, the grants are lost just before 15 s, although the server keeps them until 20 s or later.
+//!
 //! [`SharedLease`] puts the machine behind a lock and wakes those that wait for it; [`keeper`] sends the renewals.
 
 pub(crate) mod keeper;
@@ -72,7 +77,7 @@ pub(crate) struct LeaseMachine {
     ttl: Duration,
     /// What the server has promised.
     promised: Validity,
-    /// How long before the end of that the grants are lost.
+    /// The grants are lost this long before `promised` ends.
     grace: Duration,
     /// Why the last renewal has failed, if it has.
     renewal_failure: Option<String>,
@@ -97,7 +102,7 @@ struct GrantRecord {
     recall: Option<(Recall, Moment)>,
     /// The first reason to stop the work.
     stop: Option<Stop>,
-    /// When it is lost in spite of renewals.
+    /// The end that the option `at_most` sets, which no renewal moves.
     ends_at: Option<Moment>,
 }
 
@@ -126,7 +131,7 @@ impl LeaseMachine {
             promised,
             grace,
             renewal_failure: None,
-            // The answer that began it may have taken long.
+            // Normally after a third of the TTL, but sooner if a slow first answer has used up much of the validity.
             renewal_due: now + (ttl / 3).min(promised.shortened(grace).left(now) / 2),
             backoff: Backoff::default(),
             end: None,
@@ -145,7 +150,7 @@ impl LeaseMachine {
         }
     }
 
-    /// Time has passed for a grant that may have a limit of its own.
+    /// Records the loss of a grant whose validity or `at_most` is over.
     pub(crate) fn advance_grant(&mut self, id: GrantId, now: Moment) {
         if let Phase::Lost(reason) = self.phase(id, now) {
             self.lose(id, reason);
@@ -297,7 +302,7 @@ impl LeaseMachine {
         self.change_phase(id, Phase::Released);
     }
 
-    /// Nothing asks about a grant any more.
+    /// Removes the record of a grant. Its ID must not be used afterwards.
     pub(crate) fn forget(&mut self, id: GrantId) {
         self.grants.remove(&id);
     }

@@ -1,4 +1,16 @@
-//! Sends each call on the routes that [`Failover`] chooses.
+//! Sends each call to a server that responds, and moves the client away from one that does not.
+//!
+//! A server that has died often just falls silent, and a holder cannot wait for a TCP timeout. But a silent server may
+//! also be slow, or hold a request on purpose. So the client leaves its current *route*, one connection to one server,
+//! only when another route has answered. [`Failover`] makes that decision; this file does the sending.
+//!
+//! Reads and renewals are *hedged requests*: if one is late, a copy goes out on the next route, and the first answer
+//! counts. Any other call is open on one route at a time, and tries the next only if it was certainly not executed.
+//! While such a call waits, a *probe*, which is a hedged request for the server's readiness, tests the route for it.
+//!
+//! For example, an acquire goes to node A, which is frozen. After a second a probe goes to A, and after another second
+//! also to B. B answers and becomes the current route. The acquire then fails with an unknown outcome, and its caller
+//! sends it again with the same request ID, now to B.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -19,8 +31,8 @@ use super::connection::Connection;
 use super::failover::{Failover, LATE, PROBE_INTERVAL, Route};
 use super::{Events, Failure, Obstacle};
 
-/// Most routes that one renewal or probe is sent on, unless there are more servers. A load balancer may choose the
-/// same bad node several times.
+/// Most routes that one renewal or probe is sent on, unless there are more servers. Even one address gets several,
+/// because a load balancer may choose the same bad node again.
 const HEDGES_MAX: usize = 5;
 
 /// Makes a connection from a server's position in the URL and a number that rises. It connects when it is first used.
@@ -121,14 +133,14 @@ impl Router {
             let (due, now) = (self.failover.lock().probe_due(), self.runtime.now());
             match due {
                 None => self.probe_needed.notified().await,
-                // A new call may need a probe sooner, but not sooner than this.
+                // A call that begins during this sleep needs its probe `LATE` later, so check again by then.
                 Some(due) if now < due => self.runtime.sleep_until(due.min(now + LATE)).await,
                 Some(_) => {
                     let attempt = |connection: Arc<Connection>| -> BoxFuture<'_, _> {
                         Box::pin(async move { connection.call(&GetReady()).await.map(drop) })
                     };
                     let probe = self.route(CallKind::Renewal, LATE, &attempt);
-                    // Its only effect is that the client moves.
+                    // The result does not matter: `route` moves the client if another route answers first.
                     let _ = self.runtime.until(now + LATE * HEDGES_MAX as u32, probe).await;
                     self.failover.lock().checked(self.runtime.now());
                 }
@@ -136,7 +148,7 @@ impl Router {
         }
     }
 
-    /// Returns the numbers of the first route and of the one that answered.
+    /// Sends a call as its kind allows. Returns the numbers of the route that it began on and of the one that answered.
     async fn route(
         &self,
         kind: CallKind,
@@ -173,7 +185,7 @@ impl Router {
         let mut route = self.current();
         let (first, mut tried, mut reported) = (route.number, 0, None::<Failure>);
         loop {
-            // A server with too many waiters still serves those that it has, so the client stays there.
+            // An overloaded server still renews its sessions. So only this call goes elsewhere, and the client stays.
             let is_overflow = reported.as_ref().is_some_and(|it| it.is_of(Obstacle::Overload));
             let is_detour = route.number != first && kind.moves_with_client() && !is_overflow;
             let result = tokio::select! {
@@ -249,7 +261,8 @@ impl Router {
         Err(reported.expect("all attempts have failed"))
     }
 
-    /// How many routes a call tries if all fail in this way: each server, and one address on a second connection.
+    /// How many routes a call tries if all fail in this way: one for each server. A single address gets a second
+    /// connection, which may reach another node, unless the key or the TLS settings are at fault.
     fn routes_after(&self, failure: &Failure) -> usize {
         if failure.rejects_client() { self.servers } else { self.servers.max(2) }
     }
@@ -320,7 +333,7 @@ async fn first_result<T>(
 fn worth_reporting(before: Option<Failure>, now: Failure) -> Failure {
     match before {
         Some(before) if now.rejects_client() => with_rejected_key(before, &now),
-        // A new connection may fail for a reason that says less.
+        // "The server restarts" tells more than the refused connection that follows it.
         Some(before) if before.is_of(Obstacle::Restart) => before,
         Some(before) => with_rejected_key(now, &before),
         None => now,

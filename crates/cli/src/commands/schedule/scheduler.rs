@@ -1,4 +1,16 @@
 //! The loop of `tenure schedule`: wait, start, run. The server decides about catching up, retries and reruns.
+//!
+//! Several machines run this loop for one job, and their clocks may differ. So none of them has a timer for the job.
+//! Each sends a *long poll*, which the server answers when the job is due, and then asks to start it. The server grants
+//! the run to one of them.
+//!
+//! Each answer to a poll has a *cursor*, which the next poll sends back to say what has been handled. The cursor
+//! advances only after the start was granted or skipped, so an error cannot make this loop miss a run. For example, the
+//! job is due at 03:00, and the server restarts between the poll and the start. The next poll has the old cursor,
+//! learns again that the job is due, and the start is repeated.
+//!
+//! Until the server has accepted the job once, a rejected key or a wrong URL ends the program, so that the user sees
+//! the mistake. Later the same errors are reported and retried, because nobody may be there to start it again.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -42,7 +54,7 @@ struct Scheduler<'a> {
     journal: &'a Journal<'a>,
     /// The last response to a wait; `None` until the server has accepted the job.
     due: Option<JobDue>,
-    /// That of the last response that needs no further start.
+    /// The cursor of the last poll that is fully handled: nothing was due, or the start was granted or skipped.
     cursor: Option<String>,
     /// Why the last attempt has failed.
     problem: Option<String>,
@@ -95,7 +107,7 @@ impl Scheduler<'_> {
     async fn repeat(&mut self, tenure: &Tenure, signals: &mut Signals) -> Result<u8, Failure> {
         loop {
             let run = tokio::select! {
-                // A signal that has arrived before the command begins gives the turn back.
+                // A signal wins over a run that was just granted, which is then left to another machine.
                 biased;
                 signal = signals.termination() => return Ok(idle_status(signal)),
                 run = self.next_run(tenure) => run?,
@@ -144,11 +156,12 @@ impl Scheduler<'_> {
         }
         let mut body = WaitForJobRequest::default();
         (body.after, body.host_time_zone) = (self.cursor.clone(), self.job.host_time_zone.clone());
-        // Only a response shows that an outage is over.
+        // At first and after a failure, ask for an immediate response: a held poll would not show that the server
+        // works.
         let is_in_doubt = self.problem.is_some() || self.journal.is_in_outage();
         body.hold = (is_in_doubt || self.cursor.is_none()).then(Seconds::default);
         let due = self.request(tenure).poll_due(body).await?;
-        // A limit can still prevent the start.
+        // If the job is due, the start reports the recovery, because a rate or session limit may still refuse it.
         if !due.due {
             self.journal.report_recovery();
         }
@@ -249,7 +262,8 @@ async fn check_ttl(tenure: &Tenure, ttl: Duration) -> Result<(), Error> {
     }
 }
 
-/// `None`: the user has to correct something. A key or a server that has worked before is expected to work again.
+/// The delay before the next attempt. `None`: the user has to correct something. A key or a server that has worked
+/// before is expected to work again.
 fn retry_delay(error: &Error, has_worked: bool, is_outage: bool) -> Option<Duration> {
     let bounded = |delay: Duration| Some(delay.clamp(OUTAGE_RETRY_DELAY, REFUSAL_RETRY_DELAY));
     match error {

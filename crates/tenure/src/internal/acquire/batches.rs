@@ -1,5 +1,16 @@
-//! Sends the requests for a lock in the order of their callers. For each lock, one call is in flight; the requests that
-//! come meanwhile go together in the next one.
+//! Sends the requests for a lock in the order of their callers.
+//!
+//! The server queues requests as they arrive, but concurrent HTTP calls can overtake each other. So at most one call is
+//! in flight for each lock. The requests that come meanwhile wait in the lock's [`Backlog`], and go together in the
+//! next call, as in *group commit*. A single caller waits for nobody, and a thousand callers need only a few round
+//! trips.
+//!
+//! Each caller takes a numbered [`Position`] when it asks for the lock, as in a *ticket lock*, and keeps it until the
+//! server has queued its request or its call ends. A request is sent only together with those of all earlier positions.
+//! Once the server has queued it, its place is fixed there, and it can be repeated in any order.
+//!
+//! For example, A's request is in flight when B and C ask for the same lock. It fails, and A pauses. B and C are ready,
+//! but A still has the first position, so they wait. When A tries again, one call carries A, B and C in this order.
 
 use std::sync::Arc;
 
