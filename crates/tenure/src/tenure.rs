@@ -105,8 +105,9 @@ impl Tenure {
     }
 
     /// A new owner, such as one task that acquires several locks one after the other. Pass it to each request
-    /// ([`Request::owner`]), so that a deadlock between owners is refused instead of waited for. Over a database, only
-    /// deadlocks between owners of the same program or server are found. The label is for people.
+    /// ([`Request::owner`]), so that a deadlock between owners is refused instead of waited for. Some deadlocks are
+    /// missed, such as one that two servers over a database complete at the same moment, so give waits a time limit.
+    /// The label is for people.
     pub fn owner(&self, label: &str) -> Owner {
         Owner::new(&self.client.names, label)
     }
