@@ -1,5 +1,5 @@
 //! The allowed differences between the backends. Each comment that begins with a number refers to the list in
-//! `docs/design/protocol.md`, under "Rules that differ".
+//! `docs/reference/guarantees.md`, under "Rules that differ".
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
