@@ -34,8 +34,8 @@ pub(crate) struct Restore {
     /// The new data directory; it must not contain a server's data
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// An epoch never used before, 1 to 127. Give it if you have restored since the backup, or tokens will repeat
-    /// [default: one more than that of the backup]
+    /// An epoch never used before, 1 to 127. Give it if you have restored or used --epoch since the backup, or tokens
+    /// will repeat [default: one more than that of the backup]
     #[arg(long, value_name = "N")]
     epoch: Option<u64>,
 }
