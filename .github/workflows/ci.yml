@@ -26,18 +26,23 @@ jobs:
         with:
           # The check of compatibility takes the last release from the history.
           fetch-depth: 0
-      - uses: actions/setup-go@v6
+      - uses: ./.github/actions/setup
+      # Keeps the compiled dependencies, and none of Tenure's own crates or test results.
+      - uses: Swatinem/rust-cache@v2
         with:
-          go-version: "1.26"
-          cache: false
-      - uses: actions/setup-node@v5
+          cache-on-failure: true
+      - uses: actions/cache@v4
         with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
-        with:
-          init-shell: none
-      # The checkout belongs to the runner's user, and the container runs as root.
-      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          # Maven ignores the variable HOME, which the runner changes in a container.
+          path: |
+            /root/.m2/repository
+            ~/.cache/go-build
+            ~/.cache/pip
+            ~/.cache/tenure
+            ~/.npm
+            ~/go/pkg/mod
+          key: packages-${{ hashFiles('clients/**/go.sum', 'clients/**/package-lock.json', 'clients/**/pom.xml', 'python/pyproject.toml') }}
+          restore-keys: packages-
       - run: .ci/run
       - if: failure()
         uses: actions/upload-artifact@v4
