@@ -1,11 +1,20 @@
 """Puts the acquires that are ready together into one request, and likewise the releases.
 
-The callers of one lock form a line, which keeps their order. The first of each line is *ready*. The first that is ready
-sends for all those lines, so a caller that is alone needs no other thread. It stays the first while it collects them,
-which replaces a mutex (`_sync.py`).
+A request for each call is slow when hundreds of threads take locks. A thread that sends for all would cost a single
+caller two more wake-ups. So one of the callers sends for the others, as in *flat combining* or a database's group
+commit.
 
-Each caller leaves by itself, and wakes those that wait for it. So the others go on wherever an exception or a
-cancellation interrupts a sender.
+Each call is a `Submission`. The acquires of one lock wait in a queue, their *line*, so that they are sent in order; a
+release has a line of its own. The first of each line also enters the queue `ready`. Only the first in `ready` may
+collect other lines, and it keeps that place until it has done so. This replaces a mutex, which `_sync.py` rules out.
+It then sends the request as their *sender*, while the next in `ready` can already collect another one.
+
+For example, four requests are in flight when threads A and B ask for the lock x, and C asks for y. `ready` is A, C.
+When `next_send` allows it, A sends all three entries, stores each result in its submission, and wakes B and C.
+
+An exception or a cancellation can interrupt any step, so each caller ends with `leave`, which wakes those that wait for
+it. If A is interrupted before the response, B and C are marked as uncertain, since the server may have executed their
+entries. They send them again *alone*: without entering `ready`, and with no other line than their own.
 """
 
 import copy
@@ -24,11 +33,12 @@ from tenure._transport import ACQUIRES_MAX
 from tenure._waiters import Mailbox
 from tenure.errors import OutcomeUnknownError, RequestError, TenureError
 
-# The limit of the server.
+# The server accepts at most this many entries in one request.
 ENTRIES_MAX = 256
-# A request ends after so many bytes, well below the default limit of nginx.
+# A request of this size takes no further entry, and so stays well below the default limit of nginx.
 REQUEST_BYTES_MAX = 256 * 1024
-# With so many requests in flight, the next one waits for a response, or until the latest has this age.
+# With `UNDELAYED_MAX` requests in flight, the next one waits for a response, or until the latest of them is
+# `SEND_DELAY_MAX` seconds old. Meanwhile more entries gather.
 UNDELAYED_MAX = 4
 SEND_DELAY_MAX = 0.005
 
@@ -39,7 +49,7 @@ def next_send(in_flight: Sequence[float]) -> float:
     """When the next request is due, given when those in flight were sent."""
     if len(in_flight) < UNDELAYED_MAX:
         return 0.0
-    # A request that waits for a connection could take no further entries.
+    # With all connections busy, it is better to wait here, where further entries can still join the request.
     return max(in_flight) + SEND_DELAY_MAX if len(in_flight) < ACQUIRES_MAX else math.inf
 
 
@@ -50,10 +60,11 @@ class Outbox:
         self.lines: dict[object, OrderedDict[Submission, None]] = {}
         self.ready: OrderedDict[Submission, None] = OrderedDict()
         self.in_flight: dict[Submission, float] = {}
-        """The senders, each with its time. Those that send only their own line do not count."""
+        """The senders that wait for a response, each with the time of its request. Those that are alone are omitted."""
         self.threads: dict[int | None, Submission] = {}
+        """The call that each thread is in. A second call of that thread comes from a signal handler or a finalizer."""
         self.is_shared = True
-        """False if the server lacks the route."""
+        """False if the server is too old for shared releases. Then each submission is alone."""
 
 
 class Outboxes(NamedTuple):
@@ -70,20 +81,21 @@ class Submission:
         self._outbox, self._key, self._mailbox = outbox, key, mailbox
         self._thread = None if is_async else threading.get_ident()
         self._line: OrderedDict[Submission, None] = OrderedDict()
-        # Other names must not depend on the main thread, where a signal handler can wait for their callers.
+        # The main thread sends for no other locks. A signal handler could interrupt it and wait for a thread whose
+        # entry it has collected, which would be a deadlock.
         self._is_alone = self._thread == threading.main_thread().ident or not outbox.is_shared
         self._sender: Submission | None = None
         self._batch: dict[Submission, str] = {}
         self._must_wake_next = False
         self.sent = self.paused_until = 0.0
         self.was_shared = False
-        """Whether its last request had other lines."""
+        """Whether its last request also had entries of other lines."""
         self.is_uncertain = False
         """Whether an attempt has an unknown outcome."""
         self.result: Result | None = None
-        """A success or a rejection, which can be `waiting`."""
+        """The server's decision: a success or a rejection. The rejection `waiting` means that it is queued."""
         self.failure: TenureError | None = None
-        """After a failure it keeps its place, and is sent again when the caller has cleared this."""
+        """Why the last attempt got no decision. It keeps its place in line, and its caller clears this to retry."""
 
     def join(self) -> None:
         """Takes the last place in its line. After any exception the caller calls `leave`."""
@@ -95,7 +107,7 @@ class Submission:
         self._line[self] = None
 
     def leave(self) -> None:
-        """Can be repeated."""
+        """Gives up all its places, and wakes the callers that wait for it. A second call does no harm."""
         outbox, line = self._outbox, self._line
         if self._batch or self in outbox.in_flight:
             self._end_request()
@@ -111,21 +123,24 @@ class Submission:
             del outbox.threads[self._thread]
 
     def schedule(self) -> float:
-        """Gets ready if it can. Returns when its caller has to call `send`, unless its mailbox wakes it before."""
+        """Enters `ready` if it is the first of its line, and not alone.
+
+        Returns the time at which its caller has to call `send`. If the mailbox wakes the caller earlier, it asks again.
+        """
         outbox = self._outbox
         if first_key(self._line) is not self:
             return math.inf
         if not self._is_alone:
             outbox.ready[self] = None
             is_next = first_key(outbox.ready) is self
-            # Another thread may just have taken it.
+            # Checked again, because a sender on another thread may just have collected it, which sets this flag.
             if not self._is_alone:
                 return next_send(list(outbox.in_flight.copy().values())) if is_next else math.inf
         self._step_out_of(outbox.ready)
         return math.inf if self._sender or self.failure or self.result is not None else self.paused_until
 
     async def send(self) -> None:
-        """Makes one attempt, and wakes the other callers in it."""
+        """Sends one request, and gives each caller with an entry in it the outcome."""
         sent, is_shared = now(), self._collect() > 1
         if not self._batch:
             return self._end_request()
@@ -134,7 +149,7 @@ class Submission:
             results = await self._exchange(request, len(self._batch))
         except TenureError as error:
             raise_if_from_handler(error)
-            # The others may have more time than the sender, which is the first.
+            # The deadline is the sender's. If it has passed, only the sender's entry, the first, fails. Others retry.
             results = [copy.copy(error) for _ in range(1 if now() >= request.deadline else len(self._batch))]
         for member, result in zip(self._batch, results, strict=False):
             member.sent, member.was_shared = sent, is_shared
@@ -149,7 +164,7 @@ class Submission:
         raise NotImplementedError
 
     async def _exchange(self, request: Request, count: int) -> list[Result]:
-        """The results of so many entries."""
+        """Sends a request with `count` entries, and returns their results in the same order."""
         raise NotImplementedError
 
     def _collect(self) -> int:
@@ -168,16 +183,17 @@ class Submission:
         return lines
 
     def _take(self, line: "OrderedDict[Submission, None]", size: int) -> int:
-        """Adds a line to a batch of so many bytes, and returns the new size."""
+        """Adds the entries of a line to its batch, which has `size` bytes. Returns the new size."""
         for member in first_keys(line, ENTRIES_MAX - len(self._batch)):
             if member._sender or size >= REQUEST_BYTES_MAX:
                 break
             if member.result is None:
                 entry = self._batch[member] = member._entry()
                 size += len(entry)
-                # In this order, a caller that leaves now is either not sent, or knows that it may be.
+                # `leave` exits the line and then reads `_sender`; this sets `_sender` and then reads the line. So a
+                # caller that leaves now is either dropped from the batch, or learns that its entry may be sent.
                 member._sender = self
-                # A repetition must not delay other names again.
+                # Any retry goes alone: this entry may be the one that makes a shared request slow or fail.
                 member._is_alone = True
                 if member not in line:
                     del self._batch[member]
@@ -197,7 +213,7 @@ class Submission:
         self._sender = None
 
     def _end_request(self) -> None:
-        """The members without an outcome send their entries again."""
+        """Wakes the members of its batch. Those without an outcome are marked as uncertain, and will retry."""
         self._step_out_of(self._outbox.in_flight)
         for member in self._batch:
             if member._sender is self:
@@ -208,7 +224,10 @@ class Submission:
         self._batch, self._mailbox.request = {}, None
 
     def _step_out_of(self, place: "dict[Submission, Any]") -> None:
-        """Wakes the next sender if that changes its time, also when it is repeated after an exception."""
+        """Leaves `ready` or `in_flight`, and wakes the first in `ready`, which may now be allowed to send.
+
+        If an exception arrives between the two steps, `_must_wake_next` lets the next call complete them.
+        """
         if self in place:
             self._must_wake_next = True
             place.pop(self, None)
