@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 from conftest import KEY, SOON
+from harness.processes import HOST, reserve_port
 
 # Without these capabilities, the modes of files apply to root, too.
 AS_USER = ["setpriv", "--bounding-set=-dac_override,-dac_read_search", "--inh-caps=-all"] if os.getuid() == 0 else []
@@ -78,3 +79,24 @@ def test_no_module_is_imported_late(worker: Worker, url: str, tmp_path: Path, ha
     url = url.replace("127.0.0.1", "localhost") if has_server else "memory:"
     forbid = "from importlib.machinery import PathFinder; sys.meta_path.remove(PathFinder)"
     assert worker(forbid, TENURE_URL=url, TENURE_BIN="", PATH=f"{tmp_path}:{os.environ['PATH']}") == "locked"
+
+
+@pytest.mark.parametrize("variable", ["TENURE_API_KEY_FILE", "TENURE_CA"])
+def test_forbidden_file_is_reported_with_the_user(worker: Worker, url: str, tmp_path: Path, variable: str) -> None:
+    (file := tmp_path / "file").touch(0)
+    output = worker("", TENURE_URL=url.replace("http:", "https:"), TENURE_API_KEY="", **{variable: str(file)})
+    assert f"this process (user ID {os.geteuid()}) must be allowed to read {file}" in output
+
+
+@pytest.mark.parametrize("file", [".config/tenure/client.toml", "tenure-data/api-key"])
+def test_missing_key_is_reported_with_the_skipped_files(worker: Worker, file: str) -> None:
+    error = worker("os.chmod('.', 0)", TENURE_API_KEY="").splitlines()[-1]
+    assert "no API key" in error
+    assert file in error.partition(f"this process (user ID {os.geteuid()}) has no permission")[2]
+
+
+def test_missing_url_is_reported_with_the_skipped_files(worker: Worker, cleanup: ExitStack) -> None:
+    prepare = f"os.chmod('.', 0); tenure._settings.DEFAULT_URL = 'http://{HOST}:{reserve_port(cleanup)}'"
+    error = worker(prepare, TENURE_URL="", TENURE_CONNECT_TIMEOUT="0").splitlines()[-1]
+    assert "cannot connect" in error
+    assert ".config/tenure/client.toml" in error

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from tenure._clock import now
-from tenure._settings import DEFAULT_URL, Settings, SettingsError
+from tenure._settings import DEFAULT_URL, Settings, SettingsError, unreadable
 from tenure._signals import raise_if_from_handler
 from tenure._url import Proxy, parse_proxy
 
@@ -112,7 +112,7 @@ def _digest(path: Path, variable: str) -> bytes:
         return hashlib.sha256(path.read_bytes()).digest()
     except OSError as error:
         raise_if_from_handler(error)
-        raise SettingsError(f"cannot read {path} ({variable}): {error.strerror}") from None
+        raise unreadable(f"{path} ({variable})", error) from None
 
 
 def _context(settings: Settings) -> ssl.SSLContext:

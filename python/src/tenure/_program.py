@@ -15,7 +15,7 @@ import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 
 from tenure import _process
-from tenure._settings import Settings, SettingsError
+from tenure._settings import Settings, SettingsError, this_process
 from tenure._signals import raise_if_from_handler
 from tenure._sync import Latch, start_thread
 from tenure._url import Server, redacted
@@ -306,6 +306,7 @@ def find_program(url: str) -> str:
     # Its package is not published, so the message names none for pip.
     text += ": install it with `cargo install --locked --path crates/cli` in a checkout of Tenure"
     text += ", or from a wheel (docs/operate/install.md), or set TENURE_BIN to its path"
+    text += f"; if it is installed, {this_process()} must be allowed to run it"
     raise UnavailableError(text, is_final=True)
 
 

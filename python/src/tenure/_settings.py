@@ -60,6 +60,17 @@ class Settings:
     connect_timeout: float | None = None
     proxy: str | None = field(default=None, repr=False)
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+    forbidden: tuple[Path, ...] = ()
+    """Files that were skipped for lack of permission. They may not exist."""
+
+    def forbidden_hint(self) -> str:
+        """The end of a message about a missing setting. Empty if no file was skipped."""
+        files = " or ".join(map(str, self.forbidden))
+        return f"; {this_process()} has no permission to look for settings in {files}" if files else ""
+
+    def url_hint(self) -> str:
+        """The end of a message about a failed connection: a skipped file may have had the URL."""
+        return self.forbidden_hint() if self.url == DEFAULT_URL else ""
 
     def completed_by(self, other: "Settings") -> "Settings":
         """These settings, and those of `other` where these have none."""
@@ -73,8 +84,9 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
     found = given.completed_by(_from_variables(variables))
     if found.url:
         found = replace(found, url=_paths.url_with_home(found.url))
+    forbidden: list[Path] = []
     for path in _files(environment, system):
-        if (text := _read(path, _is_absent)) is not None:
+        if (text := _read_optional(path, _is_absent, forbidden)) is not None:
             of_file = _from_file(path, text, needs_key=found.api_key is None)
             # A URL that is not used must cause no warning or error about its data.
             if found.url is None and of_file.url:
@@ -85,9 +97,22 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
     if found.api_key is None and _is_local(found.url or ""):
         path = _paths.file(os.path.join(variables.get("TENURE_DATA", DEFAULT_DATA), KEY_FILE))
         # The user has not named this file, so it may belong to another user.
-        if (text := _read(path, lambda *_: True)) is not None:
+        if (text := _read_optional(path, lambda *_: True, forbidden)) is not None:
             found = replace(found, api_key=key_in(text, str(path)))
-    return found
+    return replace(found, forbidden=tuple(forbidden))
+
+
+def this_process() -> str:
+    """For messages about permissions. A worker that has dropped root runs as another user than its operator expects."""
+    return f"this process (user ID {os.geteuid()})" if hasattr(os, "geteuid") else "this process"
+
+
+def unreadable(file: str, error: OSError) -> SettingsError:
+    """The error for a file that cannot be read."""
+    if isinstance(error, PermissionError):
+        return SettingsError(f"{this_process()} must be allowed to read {file}: {error.strerror}")
+    why = "it does not exist" if isinstance(error, FileNotFoundError) else error.strerror
+    return SettingsError(f"cannot read {file}: {why}")
 
 
 def seconds(text: str | float, name: str) -> float:
@@ -130,7 +155,7 @@ def _from_variables(variables: Mapping[str, str]) -> Settings:
     if text := variables.get("TENURE_API_KEY"):
         api_key = key_in(text, "the variable TENURE_API_KEY")
     elif key_file := path("TENURE_API_KEY_FILE"):
-        api_key = key_in(_read(key_file) or "", str(key_file))
+        api_key = key_in(_read(key_file), str(key_file))
     timeout = variables.get("TENURE_CONNECT_TIMEOUT")
     return Settings(
         url=variables.get("TENURE_URL"),
@@ -197,7 +222,7 @@ def _from_file(path: Path, text: str, needs_key: bool) -> Settings:
     if "api_key" in content:
         api_key = key_in(str(content["api_key"]), f"{path}: api_key")
     elif needs_key and (key_file := beside("api_key_file")):
-        api_key = key_in(_read(key_file) or "", str(key_file))
+        api_key = key_in(_read(key_file), str(key_file))
     timeout = content.get("connect_timeout")
     return Settings(
         url=content.get("url"),
@@ -218,18 +243,24 @@ def _url_beside(path: Path, url: str) -> str:
         raise SettingsError(f"{path}: url: {error}") from None
 
 
-def _read(path: Path, is_ignored: Callable[[Path, OSError], bool] = lambda *_: False) -> str | None:
+def _read(path: Path) -> str:
+    return _read_optional(path, lambda *_: False, []) or ""
+
+
+def _read_optional(path: Path, is_ignored: Callable[[Path, OSError], bool], forbidden: list[Path]) -> str | None:
+    """`None` after an error that is ignored. If that was a lack of permission, the path is added to `forbidden`."""
     try:
         # Editors of Windows put a byte order mark before a text.
         return path.read_text(encoding="utf-8").removeprefix("\ufeff")
     except (OSError, UnicodeDecodeError) as error:
         raise_if_from_handler(error)
-        if isinstance(error, OSError) and is_ignored(path, error):
-            return None
-        if isinstance(error, FileNotFoundError):
-            raise SettingsError(f"cannot read {path}: it does not exist") from None
-        why = error.strerror if isinstance(error, OSError) else "it is not UTF-8"
-        raise SettingsError(f"cannot read {path}: {why}") from None
+        if isinstance(error, UnicodeDecodeError):
+            raise SettingsError(f"cannot read {path}: it is not UTF-8") from None
+        if not is_ignored(path, error):
+            raise unreadable(str(path), error) from None
+        if isinstance(error, PermissionError):
+            forbidden.append(path)
+        return None
 
 
 def _is_absent(path: Path, error: OSError) -> bool:

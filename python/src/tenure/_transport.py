@@ -19,6 +19,7 @@ from tenure._pool import Connection, Pool
 from tenure._problems import OverloadError, error_of, has_field, is_wrong_key_limit
 from tenure._resolver import Resolver
 from tenure._route import CHECK_INTERVAL, Attempt, Attempts, Route
+from tenure._settings import this_process
 from tenure._signals import raise_if_from_handler
 from tenure._sync import Turns
 from tenure._url import FindSocket, Proxy, Server
@@ -298,7 +299,8 @@ class Transport:
             if isinstance(error, TenureError) or not isinstance(error, OSError):
                 raise
             through = f" through the proxy {proxy.host}:{proxy.port}" if proxy else ""
-            raise _not_executed(f"cannot connect to {server.url}{through}", error) from None
+            hint = _connect_hint(server, credentials, error)
+            raise _not_executed(f"cannot connect to {server.url}{through}", error, hint) from None
 
     async def _connect_to_program(self, find_socket: FindSocket) -> Stream:
         path = await result(self.io, find_socket(None))
@@ -500,7 +502,8 @@ def _encode(server: Server, credentials: Credentials, request: Request) -> bytes
 def _error_of(response: Response, server: Server, credentials: Credentials) -> Exception:
     error = error_of(response, server.url)
     if response.status == 401 and isinstance(error, RequestError) and not credentials.has_key:
-        text = "no API key: set TENURE_API_KEY_FILE, `api_key=` or client.toml"
+        text = "no API key: set TENURE_API_KEY_FILE, `api_key=`, or api_key_file in client.toml"
+        text += credentials.settings.forbidden_hint()
         error = RequestError(text, code=error.code, fields=error.fields)
     elif response.status == 401 and isinstance(error, UnavailableError) and _proxy_for(server, credentials):
         # tinyproxy sends it for a wrong password.
@@ -508,10 +511,18 @@ def _error_of(response: Response, server: Server, credentials: Credentials) -> E
     return _RejectedError(error) if response.status in (401, 403, 407) or is_wrong_key_limit(error) else error
 
 
-def _not_executed(what: str, error: OSError) -> Exception:
+def _connect_hint(server: Server, credentials: Credentials, error: OSError) -> str:
+    if isinstance(error, PermissionError) and server.program:
+        return f"; {this_process()} cannot use a program that another user has started: drop root before the first lock"
+    if isinstance(error, PermissionError) and server.socket:
+        return f"; {this_process()} must be allowed to write to the socket"
+    return credentials.settings.url_hint()
+
+
+def _not_executed(what: str, error: OSError, hint: str = "") -> Exception:
     """The error for a failure before anything with an effect was sent."""
     raise_if_from_handler(error)
-    text = f"{what}: {_reason(error)}"
+    text = f"{what}: {_reason(error)}{hint}"
     if _is_about_certificate(error):
         return _RejectedError(UnavailableError(text, is_final=True))
     return UnavailableError(text)
