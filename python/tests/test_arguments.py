@@ -92,6 +92,8 @@ def test_name_stands_for_its_string(locks: tenure.Tenure, name: Any, text: str) 
         (lambda c: c().election("e").campaign(7), TypeError, "value"),
         (lambda c: c().table(None), TypeError, "table"),
         (lambda c: c(session_ttl=0), ValueError, "session_ttl"),
+        (lambda c: c(session_ttl=10, grace=6), ValueError, "grace must be at most 5 seconds, not 6"),
+        (lambda c: c(lock_delay=61), ValueError, "lock_delay must be at most 60 seconds, not 61"),
         (lambda c: c(retry=[]), TypeError, "retry"),
         (lambda c: c(note=1), TypeError, "note"),
         (lambda c: c(7420), TypeError, "url"),

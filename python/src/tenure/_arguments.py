@@ -67,13 +67,14 @@ def seconds(value: object, argument: str, least: float = 0.0, most: float = TTL_
     elif isinstance(value, float | int | Real | Decimal) and value is not True:
         number = float(value)
     else:
-        raise TypeError(f'{argument} must be seconds, a timedelta or a string such as "5s", not {_shown(value)}')
+        raise TypeError(f'{argument} must be seconds, a timedelta or a string such as "5s", not {shown(value)}')
     if number is None:
-        raise invalid(f'{argument} must be a duration such as "500ms", "5s" or "1h30m", not {_shown(value)}')
+        raise invalid(f'{argument} must be a duration such as "500ms", "5s" or "1h30m", not {shown(value)}')
     if not number >= least:
-        raise invalid(f"{argument} must be at least {least:g} seconds, not {_shown(value)}")
+        raise invalid(f"{argument} must be at least {least:g} seconds, not {shown(value)}")
     if number > most:
-        raise invalid(f"{argument} must be at most {most / 86400:g} days, not {_shown(value)}")
+        limit = f"{most / 86400:g} days" if most > 86400 else f"{most:g} seconds"
+        raise invalid(f"{argument} must be at most {limit}, not {shown(value)}")
     return number
 
 
@@ -103,7 +104,7 @@ def past_time(value: object, argument: str) -> str:
     elif isinstance(value, timedelta):
         timestamp = time.time() - seconds(value, argument, most=math.inf)
     else:
-        raise TypeError(f"{argument} must be a datetime or a timedelta, not {_shown(value)}")
+        raise TypeError(f"{argument} must be a datetime or a timedelta, not {shown(value)}")
     # The server knows no time before 1970.
     return datetime.fromtimestamp(max(timestamp, 0), timezone.utc).isoformat(timespec="milliseconds")
 
@@ -111,7 +112,7 @@ def past_time(value: object, argument: str) -> str:
 def count(value: object, argument: str, least: int = 1, most: int = COUNT_MAX) -> int:
     """A whole number within bounds."""
     if isinstance(value, bool) or not isinstance(value, int | Integral):
-        raise TypeError(f"{argument} must be a whole number, not {_shown(value)}")
+        raise TypeError(f"{argument} must be a whole number, not {shown(value)}")
     number = operator.index(value)
     if not least <= number <= most:
         raise invalid(f"{argument} must be from {least} to {most}, not {number}")
@@ -122,7 +123,7 @@ def name(value: object, argument: str) -> str:
     """The name of a lock or a topic, or the key of a row or a resource."""
     converted = prefix(value, argument)
     if not converted:
-        raise invalid(f"{argument} is empty")
+        raise invalid(f"{argument} is empty: it must have at least one character")
     return converted
 
 
@@ -136,7 +137,7 @@ def prefix(value: object, argument: str) -> str:
         value = str(value)
     elif not isinstance(value, str):
         if isinstance(value, bool) or not isinstance(value, int | Integral):
-            raise TypeError(f"{argument} must be a string, an integer, a UUID or a path, not {_shown(value)}")
+            raise TypeError(f"{argument} must be a string, an integer, a UUID or a path, not {shown(value)}")
         value = str(operator.index(value))
     return line(value, argument, NAME_BYTES_MAX)
 
@@ -159,6 +160,7 @@ def string(value: object, argument: str) -> str:
     return value
 
 
-def _shown(value: object) -> str:
-    shown = repr(value)
-    return shown if len(shown) <= 60 else f"{shown[:59]}…"
+def shown(value: object) -> str:
+    """A value for a message, cut off if it is long."""
+    text = repr(value)
+    return text if len(text) <= 60 else f"{text[:59]}…"

@@ -41,7 +41,7 @@ class GrantBase:
         return f"<Grant {self.name} token={self.token}>"
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError("a grant belongs to one process: send the result of hand_over(), and call resume() with it")
+        raise TypeError("a grant cannot be pickled or copied: pass the result of hand_over() to resume() instead")
 
     @property
     def name(self) -> str:
@@ -124,7 +124,10 @@ def _dropped(entry: Entry, _: object) -> None:
     elif entry.is_open():
         # It is not released, because the caller may rely on the lock, as in `if lock.try_acquire(): work()`.
         name, entry.is_dropped = entry.ticket.name, True
-        text = f"the lock {name} stays held until the client closes: keep its grant and release it, or use `with`"
+        text = (
+            f"the lock {name} stays held until the client closes, because its grant was discarded:"
+            " keep the result of acquire() and call release() on it, or use `with`"
+        )
         log.warning("%s", text)
         warnings.warn(text, ResourceWarning, stacklevel=2)
 
@@ -268,7 +271,10 @@ class LockBase(Generic[G]):
         return grant
 
     def _not_acquired(self) -> RuntimeError:
-        return RuntimeError(f"the lock {self._wanted.label()} was not acquired by the caller, through this object")
+        return RuntimeError(
+            f"the lock {self._wanted.label()} was not acquired through this object by this thread or task:"
+            " acquire it first"
+        )
 
 
 class MutexBase(LockBase[G]):
@@ -383,10 +389,10 @@ async def call(client: Client, method: str, path: str, body: Any, headers: Mappi
         or not (path.isascii() and path.isprintable())
         or " " in path
     ):
-        raise ValueError("the path must begin with a slash and be percent-encoded")
+        raise ValueError("path must begin with a slash and be percent-encoded, as in /v1/locks/my%20lock")
     method = _arguments.string(method, "method").upper()
     if method not in ("DELETE", "GET", "POST", "PUT"):
-        raise ValueError("the method must be GET, POST, PUT or DELETE")
+        raise ValueError(f"method must be GET, POST, PUT or DELETE, not {_arguments.shown(method)}")
     is_repeatable = method == "GET" or "Idempotency-Key" in named or (isinstance(body, dict) and "request_id" in body)
     answer = await client.call(method, path, NOTHING if body is None else body, named, is_repeatable)
     return answer.json() if answer.body else None
@@ -402,7 +408,7 @@ class OperationBase:
         return f"<Operation {self.op} {self._begun.entry.ticket.name} token={self.token}>"
 
     def __reduce__(self) -> NoReturn:
-        raise TypeError("an operation belongs to one process: send its id, token and value instead")
+        raise TypeError("an operation cannot be pickled or copied: send its id, token and value instead")
 
     @property
     def id(self) -> str:

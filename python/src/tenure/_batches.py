@@ -128,4 +128,4 @@ def results_of(answer: Mapping[str, Any], success: str, count: int) -> list[Resu
             return results
     except (AttributeError, KeyError, TypeError) as error:
         raise_if_from_handler(error)
-    raise OutcomeUnknownError("status 200 from something that is not a Tenure server")
+    raise OutcomeUnknownError("status 200 from something that is not a Tenure server: check the URL and any proxy")

@@ -25,7 +25,7 @@ class Callback(Generic[T]):
     def __init__(self, act: Callable[[T], object], method: str) -> None:
         self._act, self._loop = act, asyncio._get_running_loop()
         if not callable(act) or inspect.isgeneratorfunction(act) or inspect.isasyncgenfunction(act):
-            raise TypeError(f"{method} needs a function that is no generator, not {act!r}")
+            raise TypeError(f"the callback of {method} must be a function without `yield`, not {act!r}")
         if inspect.iscoroutinefunction(act) and self._loop is None:
             raise TypeError(f"{method} accepts `async def` only while an event loop runs: pass a plain function")
 
@@ -48,7 +48,9 @@ class Callback(Generic[T]):
         if loop is None or loop.is_closed():
             if inspect.iscoroutine(result):
                 result.close()
-            raise RuntimeError("the callback has returned a coroutine, and there is no event loop for it")
+            raise RuntimeError(
+                "the callback has returned a coroutine, but no event loop runs it: pass a plain function"
+            )
 
         def start() -> None:
             task = loop.create_task(_await(result))

@@ -77,7 +77,7 @@ class Options:
     ) -> "Options":
         """Raises an error that names a wrong argument."""
         if not isinstance(tls, ssl.SSLContext | None):
-            raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}: a file belongs in TENURE_CA")
+            raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}: for a CA file, set TENURE_CA")
         given = Settings(
             url=None if url is None else _arguments.string(url, "url"),
             # Often the text of a file, with its line end.
@@ -264,7 +264,11 @@ class Client:
         state, is_unknown = self.state(), session.end.is_done() and session.end.result().reason == "unknown"
         if is_unknown and not state.has_warned_of_unknown_sessions:
             state.has_warned_of_unknown_sessions = True
-            log.warning("a new session is unknown: TENURE_URL may lead to several servers that do not share their data")
+            log.warning(
+                "the server does not know a session that was just opened:"
+                " the URL may lead to several servers that do not share their data;"
+                " they must be one cluster or use one database"
+            )
         pause = _retry.delay(restarts, 0.0, _retry.jitter())
         # The next attempt needs time, too.
         await self.transport().io.sleep(min(pause, max(deadline - now(), 0.0) / 2))

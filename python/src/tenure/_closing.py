@@ -113,6 +113,8 @@ def _give_up(session: Session) -> None:
         ticket.lose(Cause("closed"))
     session.keeper_wakeup.set()
     if names := ", ".join(ticket.name for ticket in work):
-        log.warning("the client is closed while work still runs, so these locks are left to expire: %s", names)
+        log.warning(
+            "close() has stopped waiting for work that still runs, so these locks are left to expire: %s", names
+        )
     if names := ", ".join(ticket.name for ticket in session.unreported()):
-        log.warning("the client is closed before the outcome of these jobs is recorded: %s", names)
+        log.warning("the client was closed before the server confirmed the outcome of these jobs: %s", names)

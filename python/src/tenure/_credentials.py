@@ -76,7 +76,7 @@ class CredentialSource:
         try:
             settings = self._find()
             if (missing := _missing(self.current.settings, settings)) and self.may_recover():
-                raise SettingsError(f"the setting {missing} is gone")
+                raise SettingsError(f"the setting {missing} is gone: restore its file or variable")
             self.current = self.current.reread(settings, self._tls)
         except SettingsError as error:
             raise_if_from_handler(error)

@@ -22,8 +22,8 @@ def find(kind: type[G], name: object) -> G:
     grant = next((grant for grant in _grants.get() if lock is None or lock in grant.tokens), None)
     if grant is None:
         raise RuntimeError(
-            f"the caller is in no function with the decorator of {lock or 'a lock or job'}: "
-            "pass the grant to other threads, and take that of a block from `with … as grant`"
+            f"current_grant() was called in no function with the decorator of {lock or 'a lock or job'}: "
+            "in a `with` block, use `with … as grant`; in another thread, pass the grant as an argument"
         )
     if not isinstance(grant, kind):
         package = "tenure.aio" if grant._entry.ticket.client.is_async else "tenure"

@@ -192,7 +192,9 @@ def _is_own_body(function: Function, result: object) -> bool:
 
 @functools.lru_cache
 def _warn_once(function: str, kind: str) -> None:
-    log.warning("%s returns a %s, which runs without the lock", function, kind)
+    log.warning(
+        "%s returns a %s, which runs without the lock: if it needs the lock, use `with` inside it", function, kind
+    )
 
 
 def _is_generator(result: object) -> bool:
@@ -202,7 +204,9 @@ def _is_generator(result: object) -> bool:
 
 def _is(function: Function, is_kind: Callable[[object], bool]) -> bool:
     if not callable(function):
-        raise TypeError(f"a lock decorates functions, not {type(function).__name__}: put it below other decorators")
+        raise TypeError(
+            f"a lock must decorate a function, not {type(function).__name__}: put it below other decorators"
+        )
     return is_kind(function) or is_kind(type(function).__call__)
 
 
@@ -223,7 +227,10 @@ class _Template:
             with contextlib.suppress(ValueError):
                 self._signature = inspect.signature(function)
             if unknown := [field for field in fields if field not in self._signature.parameters]:
-                text = "%s has no parameter {%s}, so each call takes the lock %s, with its braces"
+                text = (
+                    "%s has no parameter {%s}, so each call takes the lock with the literal name %s:"
+                    " correct the name, or pass template=False"
+                )
                 log.warning(text, _name_of(function), unknown[0], name)
             else:
                 self._templates.add(name)
@@ -258,5 +265,8 @@ class _Formatter(string.Formatter):
         if not isinstance(value, str) and (isinstance(value, set | frozenset) or _ADDRESS.search(str(value))):
             # Each process would take another lock.
             kind = type(value).__name__
-            raise TypeError(f"this {kind} cannot be part of the name of a lock: use an attribute, such as its ID")
+            raise TypeError(
+                f"this {kind} cannot be part of the name of a lock, because its text differs between processes:"
+                " use an attribute, such as its ID"
+            )
         return super().convert_field(value, conversion)

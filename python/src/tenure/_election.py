@@ -56,7 +56,8 @@ async def lead(client: Client, name: str, term: Callable[[], Awaitable[tuple[T, 
             if not _is_temporary(error, name):
                 raise
             failures = failures + 1 if now() - began < _retry.DELAY_MAX else 1
-            log.log(logging.WARNING if failures == 1 else logging.INFO, "campaigning again for %s: %s", name, error)
+            level = logging.WARNING if failures == 1 else logging.INFO
+            log.log(level, "campaigning again for the election %s after an error: %s", name, error)
         await client.transport().io.sleep(_retry.delay(failures, 0.0, _retry.jitter()))
     return None
 

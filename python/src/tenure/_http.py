@@ -90,7 +90,7 @@ class Response:
         """`head`: the status line and the header fields, each with its line end."""
         status = head[9:12]
         if not head.startswith("HTTP/1.") or not status.isdecimal():
-            raise ProtocolError("the answer is not HTTP")
+            raise ProtocolError("the response is not HTTP: check the port in the URL, and whether it needs https://")
         self.status, self.body = int(status), b""
         self._json: Any = None
         if "\n " in head or "\n\t" in head:
@@ -144,9 +144,9 @@ class Response:
             # A proxy may repeat it.
             lengths = set(self._items("content-length"))
             if len(lengths) != 1 or not (length := lengths.pop()).isdecimal():
-                raise ProtocolError("the response has an invalid length")
+                raise ProtocolError("the response has an invalid Content-Length")
         if len(length) > 20 or int(length) > BODY_BYTES_MAX:
-            raise ProtocolError("the response is too long")
+            raise ProtocolError(f"the response is too long: over {BODY_BYTES_MAX} bytes")
         return int(length)
 
     def _items(self, name: str) -> list[str]:
@@ -210,7 +210,7 @@ async def read_head(stream: Stream, data: bytes | None = None, status_min: int =
                 return response, data
             continue
         if len(data) > HEAD_BYTES_MAX:
-            raise ProtocolError("the head of the response is too long")
+            raise ProtocolError(f"the headers of the response are too long: over {HEAD_BYTES_MAX} bytes")
         more = await stream.receive()
         if not more:
             raise ProtocolError("the connection broke before a response")
@@ -243,7 +243,7 @@ class Body:
         while part := await self.read():
             size += len(part)
             if size > BODY_BYTES_MAX:
-                raise ProtocolError("the response is too long")
+                raise ProtocolError(f"the response is too long: over {BODY_BYTES_MAX} bytes")
             parts.append(part)
         return b"".join(parts)
 

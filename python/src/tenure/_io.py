@@ -46,7 +46,7 @@ def run(coroutine: Coroutine[Any, Any, T]) -> T:
         value: T = end.value
         return value
     coroutine.close()
-    raise RuntimeError("a blocking call has suspended")
+    raise RuntimeError("a blocking call has suspended: this is a bug in the package tenure, please report it")
 
 
 class Io(Protocol):

@@ -25,7 +25,7 @@ from tenure._signals import raise_if_from_handler
 from tenure._ticket import Entry, Ticket
 from tenure._transport import ANSWER_MAX, encode
 from tenure._wanted import Job, Wanted
-from tenure.errors import LockHeldError, LockLostError, RequestError, TenureError, UnavailableError
+from tenure.errors import LockHeldError, LockLostError, RequestError, TenureError
 
 T = TypeVar("T")
 
@@ -48,7 +48,10 @@ async def start(client: Client, wanted: Wanted, job: Job, entry: Entry) -> bool:
         if error.fields.get("status") not in (404, 405, 501):
             raise
         if job.every is None or job.options():
-            text = "schedule, retries, hung_after and rerun need format version 6: upgrade the servers"
+            text = (
+                "schedule, retries, hung_after and rerun of once() need format version 6:"
+                " upgrade the servers, and raise their format version"
+            )
             raise RequestError(text, code=error.code, fields=error.fields) from None
         _warn_of_ignored_option(wanted, job)
         return False
@@ -66,7 +69,9 @@ async def finish(entry: Entry, run: Run, raised: BaseException | None) -> LockLo
     # The program may exit next.
     transport, is_stopped = ticket.client.transport(), loss or run.outcome == _runs.CANCELLED
     if not await transport.io.wait(run.answer, ANSWER_MAX if is_stopped else max(transport.retry, ANSWER_MAX)):
-        log.warning("the outcome of %s is not recorded yet: no server has responded", ticket.name)
+        log.warning(
+            "the outcome of %s is not recorded yet: no server has responded; retrying in the background", ticket.name
+        )
         return loss
     if run.session_end:
         await transport.io.wait(run.session_end, ALLOWANCE)
@@ -76,7 +81,10 @@ async def finish(entry: Entry, run: Run, raised: BaseException | None) -> LockLo
 
 def _warn_of_ignored_option(wanted: Wanted, job: Job) -> None:
     if job.overdue_after is not None:
-        log.warning("overdue_after of %s is ignored: it needs format version 9, so upgrade the servers", wanted.label())
+        log.warning(
+            "overdue_after of %s is ignored: upgrade the servers, and raise their format version to 9 or more",
+            wanted.label(),
+        )
 
 
 class _Start:
@@ -149,7 +157,9 @@ class _Start:
                 if answer.get("retry_after") is None:
                     return answer
                 if (left := self._give_up_at - now()) <= 0:
-                    log.warning("%s is skipped, because its wait is over: %s", ticket.name, answer.get("message"))
+                    log.warning(
+                        "the job %s is skipped, because its wait is over: %s", ticket.name, answer.get("message")
+                    )
                     return answer
                 await io.wait(session.end, min(max(answer["retry_after"], ticket.since + DELAY_MIN - now()), left))
                 self._fields["continuation"], self._waiting, restarts = answer["continuation"], self._new_limit(), 0
@@ -159,7 +169,7 @@ class _Start:
             # Until this start is undone, the next one would be skipped.
             if ticket in session.tickets and not session.is_over() and not await io.wait(run.answer, ANSWER_MAX):
                 raise self._transport.route.late_error()
-        raise UnavailableError(f"each grant of {self._wanted.label()} was over when it arrived")
+        raise _problems.lost_on_arrival(self._wanted.label())
 
     async def _send(self, ticket: Ticket) -> Mapping[str, Any] | None:
         """The response to a start. `None`: its session or its ID is over."""

@@ -100,7 +100,7 @@ class Keeper:
             try:
                 start_thread("tenure", partial(self._run, opening))
             except RuntimeError as error:
-                raise UnavailableError(f"no thread for the session: {error}", is_final=True) from None
+                raise UnavailableError(f"cannot start a thread that renews locks: {error}", is_final=True) from None
             opening.has_thread = True
         return opening.session
 
@@ -181,7 +181,7 @@ class Keeper:
         except RuntimeError as error:
             session.finish(Cause("unknown"))
             session.reporter.close()
-            raise UnavailableError(f"no thread for the session: {error}") from None
+            raise UnavailableError(f"cannot start a thread that renews locks: {error}") from None
 
     def _request_session(self, ttl: float) -> Session:
         try:
@@ -220,7 +220,7 @@ class Keeper:
             return session.next_renewal(sent), 0
         except TenureError as error:
             session.validity.failure = failure = copy.copy(error)
-        session.reporter.log(logging.INFO, "the session was not renewed: %s", failure)
+        session.reporter.log(logging.INFO, "cannot renew the session that holds the locks, retrying: %s", failure)
         if not isinstance(failure, RequestError):
             # The session's wait may be connected to the same node.
             self._transport.route.move(choice, choice.index)
@@ -237,7 +237,7 @@ class Keeper:
             if ticket.run:
                 fields = session.end.result()._asdict()
                 _runs.give_up(
-                    ticket, ticket.run, RequestError("its session has ended", code="session_ended", fields=fields)
+                    ticket, ticket.run, RequestError("the job's session has ended", code="session_ended", fields=fields)
                 )
             session.forget(ticket)
         is_written: Latch[None] = Latch()
@@ -362,7 +362,7 @@ def _supervise(work: Callable[[Session], None], session: Session) -> None:
                 time.sleep(RESTART_DELAY)
                 session.is_due = True
                 if not was_logged:
-                    session.reporter.log(logging.ERROR, "a thread of the session has failed, and goes on", error=error)
+                    session.reporter.log(logging.ERROR, "a background thread has failed, and is restarted", error=error)
                 was_logged = True
             except MemoryError:
                 continue

@@ -128,7 +128,7 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
             if ticket.valid_for():
                 return
             # The process was paused, or an operator was faster than the answer.
-            failure: TenureError = UnavailableError(f"each grant of {wanted.label()} was over when it arrived")
+            failure: TenureError = _problems.lost_on_arrival(wanted.label())
         except RequestError as error:
             if not _begins_anew(ticket.session, error, waiting):
                 raise _explained(ticket, wanted, error, waiting) from None
@@ -215,7 +215,7 @@ def _explained(ticket: Ticket, wanted: Wanted, error: RequestError, waiting: Wai
         name = client.short(name) if name else wanted.label()
         return _problems.already_held(name, client.is_async, wanted.reentrant, error)
     if error.code == "capacity_mismatch":
-        text = f"{wanted.label()} is in use with another kind or number of permits"
+        text = f"{wanted.label()} is in use with another kind or number of permits: all callers must agree on `permits`"
         return RequestError(text, code=error.code, fields=error.fields)
     return error
 

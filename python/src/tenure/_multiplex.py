@@ -41,7 +41,7 @@ class Streams:
         if self._shared:
             self._watch(self._shared)
         else:
-            log.warning("no WebSocket reaches the server, so each topic needs a connection: check the proxy")
+            log.warning("cannot open a WebSocket, so each topic uses its own connection: let the proxy pass WebSockets")
 
     def open(self, paths: Mapping[int, str]) -> Iterator[Arrival]:
         """Requests streams, and yields what has already arrived of them."""

@@ -35,7 +35,7 @@ def file(written: str, base: Path = Path()) -> Path:
         return meant
     if not os.path.exists(meant):
         return _use_literal(written, meant, literal)
-    _warn(f"`{written}` means {meant}, not {literal}: write the full path")
+    _warn(f"the path `{written}` means {meant}, not {literal}, which also exists: write the full path")
     return meant
 
 

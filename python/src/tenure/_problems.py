@@ -21,7 +21,7 @@ _REASONS = {
     "expired": "it expired",
     "unreachable": "no server could be reached to renew it, or this process was paused",
     "broken": "an operator ended it",
-    "session_ended": "its session has ended",
+    "session_ended": "the client's session with the server has ended",
     "handed_over": "it was handed over to another process",
     "forked": "it belongs to the process that this one was forked from",
     "held_too_long": "it was held for longer than at_most",
@@ -85,6 +85,19 @@ def closed() -> UnavailableError:
     return UnavailableError("the client was closed", is_final=True)
 
 
+def forked() -> UnavailableError:
+    """The error for a call that a fork has copied."""
+    return UnavailableError("the call began in the parent process, and cannot continue after a fork", is_final=True)
+
+
+def lost_on_arrival(names: str) -> UnavailableError:
+    """The error for a call that has got several grants, none of which was still valid."""
+    return UnavailableError(
+        f"the lock {names} was granted several times, but was always lost before the response arrived:"
+        " check for pauses of this process or the network, or use a longer TTL"
+    )
+
+
 def error_in(problem: Mapping[str, Any], retry_after: float = 0.0) -> TenureError:
     """The error for a problem that a Tenure server has sent."""
     code, detail = str(problem["code"]), str(problem.get("detail") or problem.get("title"))
@@ -110,17 +123,24 @@ def _of_another(response: Response, server: str, retry_after: float) -> TenureEr
     if 300 <= response.status < 400:
         # What follows a question mark may be secret.
         to = (response.header("location") or "nowhere").partition("?")[0]
-        return ForeignResponseError(f"{server} leads to {to}, which is no Tenure server (status {response.status})")
+        return ForeignResponseError(
+            f"{server} leads to {to} (status {response.status}), but redirects are not followed:"
+            " use the URL of the Tenure server itself"
+        )
     if response.status in _TOO_LARGE:
         text = f"{server}: status {response.status} from a proxy: {_TOO_LARGE[response.status]} too large for it"
-        return RequestError(text, code="too_large", fields={"status": response.status})
+        return RequestError(f"{text}; raise its limit", code="too_large", fields={"status": response.status})
     if response.status == 407:
         text = f"{server}: the proxy needs a valid user and password, as in TENURE_PROXY=http://USER:PASSWORD@HOST:PORT"
         return UnavailableError(text, is_final=True)
     if response.status >= 500:
-        return OutcomeUnknownError(f"{server}: status {response.status} from a proxy", retry_after=retry_after)
+        return OutcomeUnknownError(
+            f"{server}: status {response.status} from a proxy: check that it can reach the Tenure server",
+            retry_after=retry_after,
+        )
     return ForeignResponseError(
-        f"{server}: status {response.status} from something that is not a Tenure server", retry_after=retry_after
+        f"{server}: status {response.status} from something that is not a Tenure server: check the URL and any proxy",
+        retry_after=retry_after,
     )
 
 
@@ -134,7 +154,11 @@ def lost(name: str, reason: str, by: str | None = None, why: str | None = None) 
 
 def already_held(name: str, is_async: bool, is_reentrant: bool, error: RequestError) -> RequestError:
     """The error for a second `with` inside the first one."""
-    advice = "the outer grant does not cover this request" if is_reentrant else "reentrant=True shares the outer grant"
+    advice = (
+        "the outer grant does not cover this request, so request all names, the mode and the weight in the outer call"
+        if is_reentrant
+        else "release it first, or pass reentrant=True to nest the calls"
+    )
     text = f"this {'task' if is_async else 'thread'} holds {name} already: {advice}"
     return RequestError(text, code=error.code, fields=error.fields)
 
@@ -145,7 +169,11 @@ def deadlock(error: DeadlockError, short: Callable[[str], str]) -> DeadlockError
         f"{step.get('note') or step['owner']} has {short(step['name'])} and waits for {short(step['waits_for'])}"
         for step in error.cycle
     ]
-    return DeadlockError(f"deadlock: {', '.join(steps)}", code=error.code, fields=error.fields)
+    return DeadlockError(
+        f"deadlock: {', '.join(steps)}; take locks in the same order everywhere, or in one call",
+        code=error.code,
+        fields=error.fields,
+    )
 
 
 def conflict(kind: str, name: str, error: ConflictError) -> ConflictError:
@@ -164,7 +192,7 @@ def held(names: str, problem: Mapping[str, Any], waited: float, session: str, no
             holder = "this process" if holder == note else f"this process ({holder})"
         text = f"{names} is held by {holder} for {first.get('held_for', 0):.0f} s"
         if len(holders) > 1:
-            text += f" and {len(holders) - 1} more"
+            text += f", and by {len(holders) - 1} more"
     else:
         text = f"{names} cannot be acquired now"
         if retry_after := _seconds(problem.get("retry_after")):

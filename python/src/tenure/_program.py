@@ -14,7 +14,7 @@ import sysconfig
 import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 
-from tenure import _process
+from tenure import _problems, _process
 from tenure._settings import Settings, SettingsError, this_process
 from tenure._signals import raise_if_from_handler
 from tenure._sync import Latch, start_thread
@@ -71,7 +71,7 @@ class Program:
             _, run = self._latest()
         # After the run was added, because `close` may have missed it.
         if self._is_closed or run is None:
-            raise _closed()
+            raise _problems.closed()
         run.start_thread()
         return run.socket
 
@@ -150,7 +150,7 @@ class _Run:
         watch = self._watches.get()
         self._disown()
         if watch.claim(None):
-            self.socket.fail(_closed())
+            self.socket.fail(_problems.closed())
             watch.over.set(None)
         if self._input:
             self._input[0].close()
@@ -187,7 +187,7 @@ class _Run:
             # It may still have the directory of its data.
             self._previous.wait(START_MAX)
         if self._is_ending:
-            raise _closed()
+            raise _problems.closed()
         path = _new_socket_path()
         process = self.process = self._spawn(path)
         if self._is_ending:
@@ -249,7 +249,11 @@ class _Run:
             self.socket.fail(_start_error(self._url, process.wait(), said))
             return
         process.kill()
-        self.socket.fail(UnavailableError(f"{redacted(self._url)} was not opened within {START_MAX:g} s"))
+        self.socket.fail(
+            UnavailableError(
+                f"{redacted(self._url)} was not opened within {START_MAX:g} s: check that the database responds"
+            )
+        )
 
 
 def _working_directory() -> str | None:
@@ -258,10 +262,6 @@ def _working_directory() -> str | None:
     except OSError as error:
         raise_if_from_handler(error)
         return None
-
-
-def _closed() -> UnavailableError:
-    return UnavailableError("the client was closed", is_final=True)
 
 
 def _has_writers(input_end: _socket.socket) -> bool:
@@ -348,7 +348,11 @@ def _new_socket_path() -> str:
         path = os.path.join(directory, f"{secrets.token_hex(8)}.sock")
         if len(os.fsencode(path)) <= SOCKET_PATH_BYTES_MAX and _is_private(directory):
             return path
-    raise UnavailableError(f"no directory for a socket: tried {', '.join(parents)}", is_final=True)
+    raise UnavailableError(
+        f"cannot create a private directory for a Unix socket in any of {', '.join(parents)}:"
+        " set TMPDIR to a writable directory with a short path",
+        is_final=True,
+    )
 
 
 def _is_private(directory: str) -> bool:

@@ -38,7 +38,7 @@ class Resolver:
         is_done = await io.wait(look_up, min(timeout, REFRESH_WAIT_MAX) if (host, port) in self._found else timeout)
         if (host, port) not in self._found:
             if not is_done:
-                raise OSError(f"the look-up of {host} timed out")
+                raise OSError(f"the DNS look-up of {host} timed out")
             look_up.result()
         return self._found[host, port]
 

@@ -98,7 +98,7 @@ async def begin(client: Client, kind: str, op: Op, id: Name, value: Any, wait: o
     except RequestError as error:
         if error.code not in ("owned", "timed_out"):
             raise
-        text = f"{kind}/{name}: the session {error.fields.get('owner')} works on it"
+        text = f"{kind}/{name}: the session {error.fields.get('owner')} has an operation in progress; try again later"
         raise LockHeldError(text, code=error.code, fields=error.fields) from None
     if loss := begun.entry.loss():
         raise loss

@@ -87,7 +87,7 @@ def report(ticket: "Ticket", run: Run, post: Post) -> None:
     if not post(f"{run.path}/finish", body, "recorded")["recorded"] and ticket.lease:
         # Its rejection has the reason for the loss.
         post("/v1/renew", ticket.target(), "valid_for")
-        raise RequestError("the run had lost its lock", code="lost")
+        raise RequestError("the job lost its lock before it ended", code="lost")
 
 
 def mark(ticket: "Ticket", run: Run, post: Post) -> None:

@@ -21,7 +21,7 @@ def warn(tickets: Iterable[Ticket], at: float) -> None:
             holder.session.reporter.log(
                 logging.WARNING,
                 "this process has waited %.0f s for the lock %s, which it holds itself: "
-                "if the holder waits for that call, neither ends",
+                "this is a deadlock if the thread or task that holds the lock waits for that call",
                 waited,
                 holder.client.short(name),
             )

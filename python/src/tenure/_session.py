@@ -192,7 +192,7 @@ class Session(Lease):
                     entry.end()
                 elif entry.expects_owner and entry.scope.has_ended():
                     entry.expects_owner = False
-                    text = "the lock %s stays held, although the thread or task that has acquired it has ended"
+                    text = "the lock %s stays held, although its thread or task has ended: release it, or use `with`"
                     self.reporter.log(logging.WARNING, text, ticket.name)
         pause = min(self.expire(now()), CHECK_INTERVAL)
         for ticket in tickets:

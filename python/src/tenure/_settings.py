@@ -17,7 +17,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from tenure import _paths
-from tenure._arguments import parse_duration
+from tenure._arguments import parse_duration, shown
 from tenure._signals import raise_if_from_handler
 from tenure.errors import TenureError
 
@@ -119,7 +119,7 @@ def seconds(text: str | float, name: str) -> float:
     """A duration such as `10`, `0.5`, `500ms` or `1h30m`."""
     number = text if isinstance(text, float) else parse_duration(str(text))
     if number is None or not 0 <= number < math.inf:
-        raise SettingsError(f"{name} is not a duration such as 10, 0.5, 500ms or 1h30m")
+        raise SettingsError(f"{name} is not a duration such as 10, 0.5, 500ms or 1h30m: it is {shown(text)}")
     return number
 
 
@@ -131,7 +131,7 @@ def key_in(text: str, source: str) -> str:
     if key.startswith(("\u201c", "\u201e", "\u2018", "\u00ab")):
         raise SettingsError(f"{source} contains no API key: remove the typographic quotes around it")
     if not key.isascii() or not key.isprintable() or " " in key:
-        raise SettingsError(f"{source} contains no API key: a key has no blanks, and only ASCII characters")
+        raise SettingsError(f"{source} contains no API key: a key must be printable ASCII without spaces")
     return key
 
 
@@ -209,9 +209,9 @@ def _from_file(path: Path, text: str, needs_key: bool) -> Settings:
         raise SettingsError(f"{path} is not valid TOML {place[0] if place else ''}".rstrip()) from None
     for name, value in content.items():
         if name not in _IN_FILE:
-            raise SettingsError(f"{path} has an unknown setting: {name}")
+            raise SettingsError(f"{path} has an unknown setting: {name}; the settings are {', '.join(_IN_FILE)}")
         if not isinstance(value, _IN_FILE[name]):
-            raise SettingsError(f"{path}: {name} must be a {'table' if name == 'headers' else 'text'}")
+            raise SettingsError(f"{path}: {name} must be a {'table' if name == 'headers' else 'text in quotes'}")
     if "api_key" in content and "api_key_file" in content:
         raise SettingsError(f"{path}: api_key and api_key_file cannot be combined")
 

@@ -292,7 +292,7 @@ class Consumer:
                 continue
             self.has_begun = True
             return cursor
-        raise UnavailableError(f"other programs keep starting as the consumer {self.name}")
+        raise UnavailableError(f"other programs keep starting as the consumer {self.name}: give each its own name")
 
     async def _present(self) -> str:
         """The present position, which every list returns."""
@@ -344,7 +344,7 @@ class Consumer:
             self._done = self._unanswered = None
             if not self.has_begun:
                 raise
-            text = f"another program continues as the consumer {self.name}"
+            text = f"another program continues as the consumer {self.name}: stop this one, or give each its own name"
             raise ConflictError(text, code=error.code, fields=error.fields) from None
         finally:
             self._writing.release()

@@ -147,7 +147,7 @@ class Ticket(GrantState):
         return self.target() if self.lease else {"names": self.names, "request_id": self.request_id}
 
     def report_recall(self, recall: Recall) -> None:
-        text = "the lock %s is recalled within %g s: %s"
+        text = "the lock %s is recalled by an operator, and must be released within %g s: %s"
         self.session.reporter.log(logging.WARNING, text, self.name, recall.within, recall.reason)
         for entry in list(self.entries):
             entry.notify_of_recall(recall)
@@ -339,4 +339,4 @@ def read_handle(handle: str) -> tuple[str, dict[str, int], str]:
         tokens = {str(name): int(token) for name, token in content["tokens"].items()}
         return str(content["name"]), tokens, str(content["lease"])
     except (ValueError, KeyError, TypeError, AttributeError):
-        raise RequestError("handle is not what hand_over() has returned", code="bad_request") from None
+        raise RequestError("handle must be the unchanged string from hand_over()", code="bad_request") from None

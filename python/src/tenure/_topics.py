@@ -127,7 +127,7 @@ class Subscription:
                 except Exception as error:
                     failures = 1 if attempt.has_worked else failures + 1
                     if failures == 1 or isinstance(error, RequestError):
-                        log.warning("the subscription is interrupted, and connects again: %s", error)
+                        log.warning("the subscription is interrupted, reconnecting: %s", error)
                     for topic in list(self._topics.values()):
                         topic.record_failure(error)
                     self._is_closed.wait(_retry.delay(failures, getattr(error, "retry_after", 0.0), _retry.jitter()))
@@ -197,7 +197,7 @@ class _Attempt:
                 self.has_worked = True
                 topic.has_begun.set(None)
             elif event.name == "end":
-                raise UnavailableError(f"the server has ended it: {event.json()['reason']}")
+                raise UnavailableError(f"the server has ended the subscription: {event.json()['reason']}")
         # Not earlier, because the callback reads the state again, and must learn of all changes after that.
         if self._has_gap and not self._unconfirmed:
             self._has_gap = False

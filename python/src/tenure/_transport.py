@@ -16,7 +16,7 @@ from tenure._events import EventReader
 from tenure._http import Body, Request, Response, Stream, read_head, read_response, send_request
 from tenure._io import BlockingIo, Io, LoopIo, connect_to_any, result, running_loop
 from tenure._pool import Connection, Pool
-from tenure._problems import OverloadError, error_of, has_field, is_wrong_key_limit
+from tenure._problems import OverloadError, error_of, forked, has_field, is_wrong_key_limit
 from tenure._resolver import Resolver
 from tenure._route import CHECK_INTERVAL, Attempt, Attempts, Route
 from tenure._settings import this_process
@@ -275,7 +275,7 @@ class Transport:
         """`timeout` is for each step."""
         if self._process is not _process.current():
             # A fork copies the greenlets of gevent and eventlet, with the requests that they are repeating.
-            raise UnavailableError("the call belongs to the process that this one was forked from", is_final=True)
+            raise forked()
         tls = credentials.tls() if server.is_encrypted else None
         proxy = _proxy_for(server, credentials)
         stream: Stream | None = None
@@ -389,7 +389,7 @@ class _Sending:
         error = _error_of(response, server, connection.credentials) if response.status >= 300 else None
         if not error and self._request.expects and not has_field(response, self._request.expects):
             text = f"{server.url}: status {response.status} from something that is not a Tenure server"
-            error = OutcomeUnknownError(text)
+            error = OutcomeUnknownError(f"{text}: check the URL and any proxy")
         if error is None or isinstance(error, RequestError):
             connection.choice = self.attempts.record_response(attempt)
         elif isinstance(error, OverloadError):
@@ -476,7 +476,7 @@ async def _open_tunnel(stream: Stream, server: Server, proxy: Proxy, timeout: fl
         response.status = 407
         raise _RejectedError(error_of(response, server.url))
     if response.status >= 300:
-        raise OSError(f"the proxy answers with status {response.status}")
+        raise OSError(f"the proxy answers with status {response.status}: it must allow CONNECT to {server.place}")
 
 
 def _proxy_for(server: Server, credentials: Credentials) -> Proxy | None:
@@ -546,7 +546,7 @@ def _reason(error: OSError) -> str:
             " context without ssl.VERIFY_X509_STRICT"
         )
     elif isinstance(error, ssl.SSLCertVerificationError):
-        authority = "name the file with the certificate of its authority, or with a self-signed one: TENURE_CA"
+        authority = "put the certificate of its authority, or the self-signed one, in a file, and set TENURE_CA to it"
         reason += f"; {_REMEDIES.get(getattr(error, 'verify_code', 0), authority)}"
     elif _is_about_certificate(error):
         reason += "; set TENURE_CERT and TENURE_KEY to a valid certificate, signed by tls.client_ca of the server"

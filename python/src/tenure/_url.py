@@ -95,7 +95,7 @@ def parse(url: str) -> Target:
     if scheme in _OF_PROGRAM or re.fullmatch(_ALIASES, scheme):
         rest, _, query = url.strip()[len(scheme) + 1 :].partition("?")
         if scheme == "file" and not rest.removeprefix("//"):
-            raise _wrong(url, "the directory is missing")
+            raise _wrong(url, "the directory is missing: add it, as in file:./locks")
         if scheme == "memory" and rest:
             raise _wrong(url, "only ?prefix= can follow memory:")
         if scheme == "sqlite" and rest.startswith("//") and (path := rest.strip("/")):
@@ -103,7 +103,8 @@ def parse(url: str) -> Target:
             raise _wrong(url, f"write `sqlite:/{path}`, with one slash, or `sqlite:{path}` for a relative path")
         others, prefix = _split_query(url, query, is_strict=scheme in ("file", "memory"))
         return Target(prefix=prefix, database=f"{scheme}:{rest}" + ("?" + "&".join(others) if others else ""))
-    raise _wrong(url, f"`{scheme}:` is neither a server nor a database that Tenure knows")
+    known = ", ".join(("http", "https", "unix", *_OF_PROGRAM))
+    raise _wrong(url, f"`{scheme}:` is neither a server nor a database that Tenure knows: use one of {known}")
 
 
 def parse_proxy(url: str) -> Proxy:
@@ -135,7 +136,7 @@ def _servers(url: str) -> Target:
         prefix = _split_query(url, query, is_strict=True)[1]
         prefixes.update([prefix] if prefix else [])
     if len(servers) > SERVERS_MAX:
-        raise _wrong(url, f"at most {SERVERS_MAX} servers")
+        raise _wrong(url, f"it must have at most {SERVERS_MAX} servers, and has {len(servers)}")
     if len(prefixes) > 1:
         raise _wrong(url, "all servers must have the same prefix")
     return Target(tuple(servers), prefix="".join(prefixes))
@@ -154,7 +155,7 @@ def _server(url: str, base: str) -> Server:
         raise _wrong(url, "an IPv6 address needs brackets, as in http://[::1]:7420")
     # `urlsplit` removes some of these, and would cut the rest off.
     if not base.isprintable() or " " in base or "#" in base:
-        raise _wrong(url, "it contains a blank or a #")
+        raise _wrong(url, "it must not contain a blank, a control character or a #")
     if not base.isascii():
         raise _wrong(url, "it must be ASCII: percent-encode the path, and write the host as xn--…")
     try:
@@ -187,7 +188,7 @@ def _split_query(url: str, query: str, is_strict: bool) -> tuple[list[str], str]
         except UnicodeDecodeError:
             raise _wrong(url, "the prefix is wrongly percent-encoded") from None
     if others and is_strict:
-        raise _wrong(url, "the only parameter is prefix")
+        raise _wrong(url, "it has an unknown parameter after the ?; the only parameter is prefix")
     if len(prefixes) > 1:
         raise _wrong(url, "prefix is given twice")
     return others, "".join(prefixes)

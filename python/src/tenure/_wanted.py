@@ -115,7 +115,7 @@ def checked(
         is_template=bool(template),
     )
     if wanted.shared and wanted.permits is not None:
-        raise _arguments.invalid("a semaphore (permits) cannot be shared")
+        raise _arguments.invalid("shared=True cannot be combined with permits")
     if wanted.weight > (wanted.permits or 1):
         raise _arguments.invalid(f"weight={wanted.weight} needs permits={wanted.weight} or more")
     return wanted
@@ -129,7 +129,8 @@ def checked_names(names: tuple[object, ...]) -> tuple[str, ...]:
     if len(converted) > NAMES_MAX:
         raise _arguments.invalid(f"lock() accepts at most {NAMES_MAX} names, not {len(converted)}")
     if len(converted) > 1 and len(set(converted)) < len(converted):
-        raise _arguments.invalid("a lock is named twice")
+        repeated = max(converted, key=converted.count)
+        raise _arguments.invalid(f"lock() got the name {_arguments.shown(repeated)} twice: pass each name once")
     return converted
 
 
@@ -150,9 +151,9 @@ def once(
     """A job. At a server without jobs it is a lock with a delay of nine tenths of the interval, so that the jitter of
     a timer does not skip a run."""
     if (every is None) == (schedule is None):
-        raise TypeError("once() needs either every or schedule")
+        raise TypeError("once() needs either every or schedule, but not both")
     if schedule is None and time_zone is not None:
-        raise _arguments.invalid("time_zone needs a schedule")
+        raise _arguments.invalid("time_zone needs a schedule: it cannot be combined with every")
     # A `ZoneInfo` has its name in `key`.
     zone = getattr(time_zone, "key", None) or time_zone
     job = Job(

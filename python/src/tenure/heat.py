@@ -122,7 +122,7 @@ def _register_engine() -> str:
 
 def _end_engine(error: LockLostError) -> None:
     """A normal exit would first finish the work that others are about to take over."""
-    log.critical("this engine ends: %s", error)
+    log.critical("this engine ends, because other engines may now take over its work: %s", error)
     os._exit(1)
 
 

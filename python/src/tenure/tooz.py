@@ -250,7 +250,7 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
 
     def _client_with(self, ttl: float) -> Tenure:
         if not (client := self._clients.get(ttl)):
-            raise tooz.ToozError("the coordinator has not been started")
+            raise tooz.ToozError("the coordinator has not been started: call start() first")
         return client
 
     def _start(self) -> None:
@@ -310,7 +310,7 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
             self._join_again()
         except tooz.ToozError as error:
             # If it were raised, `stop` would wait until a server can be reached.
-            log.warning("%s has not joined its groups again yet: %s", _text(self._member_id), error)
+            log.warning("the member %s cannot join its groups again yet, retrying: %s", _text(self._member_id), error)
         return interval
 
     def _join_again(self) -> None:
@@ -368,7 +368,7 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
             except ConflictError:
                 # Somebody has joined or deleted it.
                 continue
-        raise tooz.ToozError("the members of the group change all the time")
+        raise tooz.ToozError(f"cannot delete the group {_text(group_id)}, because its members keep changing: try again")
 
     @_completed
     def join_group(self, group_id: bytes, capabilities: coordination.Capabilities | None = None) -> None:
@@ -490,7 +490,9 @@ def client_settings(parsed_url: netutils.SplitResult) -> dict[str, Any]:
     user, _, hosts = netloc.rpartition("@")
     api_key = unquote(user.partition(":")[2]) or None
     if user and not api_key:
-        raise tooz.ToozError("the API key is the password of the URL, as in tenure://:KEY@host:7420")
+        raise tooz.ToozError(
+            "the URL has a user but no password, and the API key is the password: write tenure://:KEY@host:7420"
+        )
     kind = scheme.partition("+")[2]
     settings: dict[str, Any] = {"api_key": api_key}
     others = []

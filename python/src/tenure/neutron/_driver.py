@@ -75,7 +75,7 @@ class Driver(MechanismDriver):  # type: ignore[misc]
             if old["status"] == new["status"] or old.get(VIF_TYPE) != new.get(VIF_TYPE):
                 raise
             # After an exception, ML2 would never announce the status that an agent has reported.
-            log.exception("the status of the port %s is left to the repair", new["id"])
+            log.exception("cannot send the status of the port %s; the periodic repair will send it", new["id"])
 
     def delete_network_postcommit(self, context: Any) -> None:
         with self._sender(context) as sender:
@@ -96,7 +96,7 @@ class Driver(MechanismDriver):  # type: ignore[misc]
                     _repair.repair(sender, self._settings.allowed_deletions)
         except Exception:
             # An exception would end the periodic worker.
-            log.exception("this round of the repair has failed")
+            log.exception("the periodic repair of the controller has failed, and runs again after `repair_interval`")
 
     def _reset_failed_deletions(self) -> None:
         """Neutron has no event for a deletion that fails. Resetting a slow one changes nothing but its status."""
@@ -123,7 +123,7 @@ def _check_settings(settings: Any) -> None:
     """Otherwise Neutron would start, and fail at each request. It sends nothing, because Tenure may be down."""
     for option in [*_oslo.OPTIONS, *OPTIONS]:
         if option.default is not None and settings[option.name] is None:
-            raise ValueError(f"`{option.name}` in [{_oslo.GROUP}] is empty")
+            raise ValueError(f"`{option.name}` in [{_oslo.GROUP}] is empty: set a value, or remove the line")
     if settings.url:
         _url.parse(settings.url)
 

@@ -126,7 +126,11 @@ def _list(controller: Controller, kind: Kind) -> Revisions:
         if id and isinstance(id, str | UUID):
             listed[str(id)] = number
         else:
-            log.warning("`revisions` must return pairs of an ID and a number, so the %s %r is ignored", kind, entry)
+            log.warning(
+                "the controller's `revisions` must return pairs of an ID and a number, so the %s %r is ignored",
+                kind,
+                entry,
+            )
     return listed
 
 
@@ -152,4 +156,4 @@ def _execute(sender: Sender, step: Step) -> None:
         # Each further object would wait for Tenure, too.
         raise
     except Exception:
-        log.exception("the %s %s was not repaired", kind, id)
+        log.exception("the %s %s was not repaired in the controller; the next round tries again", kind, id)

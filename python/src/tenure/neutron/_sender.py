@@ -50,7 +50,7 @@ class SharedClient:
         with self._guard:
             self._failed_until = {id: end for id, end in self._failed_until.items() if time.monotonic() < end}
             if request_id in self._failed_until:
-                raise UnavailableError("Tenure was unavailable earlier in this request")
+                raise UnavailableError("Tenure was unavailable earlier in this request, so it is not tried again")
             client = self._client = self._client or self._connect()
         try:
             yield client

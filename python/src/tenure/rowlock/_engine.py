@@ -95,7 +95,10 @@ class Engine:
         if not self.end and not self.alive_for():
             self._beat(database)
             if not self.end and not self.alive_for():
-                raise UnavailableError(f"the database needs more than the ttl of {self._ttl:g} s for a heartbeat")
+                raise UnavailableError(
+                    f"the database took longer than ttl={self._ttl:g} seconds to record that this process is alive:"
+                    " check its load, or raise ttl"
+                )
         return not self.end
 
     def stop(self) -> None:
@@ -151,7 +154,7 @@ class Engine:
                 due = begun + every
             except Exception as error:
                 # It may have arrived, but only an answer makes this engine live longer.
-                log.info("no heartbeat to the database: %s", error)
+                log.info("cannot renew the row locks in the database, retrying: %s", error)
                 due = begun + every / 4
                 continue
             if not self.end:
@@ -167,7 +170,11 @@ class Engine:
         elif not self.end:
             self.end = "expired"
             self._stopped.set(None)
-            log.warning("this process was silent for %g s, and has lost its locked rows", self._ttl)
+            log.warning(
+                "this process has lost its locked rows, because it did not renew them for %g s:"
+                " check for pauses of the process or the database, or raise ttl",
+                self._ttl,
+            )
 
     def _sign_off(self) -> None:
         with contextlib.suppress(Exception):

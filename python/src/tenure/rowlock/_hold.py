@@ -155,12 +155,15 @@ class Hold:
             self._is_ours = self._update(found.holder, engine.id, request.values)
             if self._is_ours and self.valid_for() and not self._local.is_closed:
                 return
-        raise UnavailableError(f"other programs write {self.name} too often")
+        raise UnavailableError(f"cannot lock the row {self.name}, because other programs keep changing it: try again")
 
     def _claim_for(self, engine: Engine) -> bool:
         """Reserves the row among the threads of this process. `False`: the caller does not want it any more."""
         if engine.id_columns.setdefault(self._table.whole_name, self._table.id) != self._table.id:
-            raise unfit(f"{self._table.name} is locked by another column than {self._table.id} in this process")
+            raise unfit(
+                f"this process identifies the rows of {self._table.name} by another column than {self._table.id}:"
+                " pass the same `id` to each call of table()"
+            )
         self._is_ours = False
         self._engine, self._claim = engine, (self._table.whole_name, self.id)
         if self._is_abandoned:
@@ -174,7 +177,8 @@ class Hold:
             raise self._held(found.holder)
         if request.token not in (None, found.key):
             fields = {"revision": found.key}
-            raise ConflictError(f"{self.name} was written by others", code="conflict", fields=fields)
+            text = f"the row {self.name} was written by others: its token is {found.key}, not {request.token}"
+            raise ConflictError(text, code="conflict", fields=fields)
 
     def _held(self, holder: str) -> LockHeldError:
         state, note = _engine.state(self._database, holder)
@@ -182,7 +186,8 @@ class Hold:
         about = "" if state == "live" else f", which is {state}"
         # It makes sense to wait for a live process only.
         code = {"live": "held", "dead": "orphaned"}.get(state, state)
-        return LockHeldError(f"{self.name} is held by {note or holder}{about}", code=code, fields=fields)
+        advice = ": pass take_over=True to take the row over" if state == "dead" else ""
+        return LockHeldError(f"{self.name} is held by {note or holder}{about}{advice}", code=code, fields=fields)
 
     def _is_claimed(self) -> bool:
         return self._claim is not None and self._engine.claims.get(self._claim) is self
@@ -257,7 +262,9 @@ class Hold:
                 failures += 1
                 pause = _retry.delay(failures, 0.0, _retry.jitter())
                 if now() + pause >= began + self._local.settings.retry:
-                    raise OutcomeUnknownError(f"{self.name} may have been written: {error}") from error
+                    raise OutcomeUnknownError(
+                        f"the row {self.name} may have been written, so read it to find out: {error}"
+                    ) from error
             except Exception:
                 # The database rejects it, so it was not executed, and will not be when a late one arrives.
                 self._unsettled = None
@@ -295,7 +302,7 @@ class Hold:
                 return
             except Exception as error:
                 failures += 1
-                log.info("the row %s is not released yet: %s", self.name, error)
+                log.info("the row %s is not released yet, retrying: %s", self.name, error)
             if self._engine.end:
                 # Others recover the row.
                 return

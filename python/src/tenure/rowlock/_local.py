@@ -52,7 +52,7 @@ class Local:
                     if self.is_closed:
                         # It has registered after `close` looked for it.
                         self._engine.stop()
-        raise UnavailableError("the row locks were closed", is_final=True)
+        raise UnavailableError("the row locks were closed: create a new RowLocks", is_final=True)
 
     def close(self) -> Latch[None]:
         """Begins to end the engine and to close the connections."""

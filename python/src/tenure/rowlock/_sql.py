@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 from tenure import _process, _retry
 from tenure._clock import now
+from tenure._problems import forked
 from tenure.errors import OutcomeUnknownError, UnavailableError
 
 T = TypeVar("T")
@@ -169,7 +170,7 @@ class Database:
             if isinstance(error, driver.Error) and not is_open:
                 raise lost(f"the database gave no answer: {error}") from error
             if isinstance(error, driver.OperationalError):
-                raise UnavailableError(f"the database rejects it for now: {error}") from error
+                raise UnavailableError(f"the database rejects the statement for now: {error}") from error
             raise
         if _is_sqlite(driver):
             # It belongs to this thread, and the next one is opened in no time.
@@ -182,7 +183,7 @@ class Database:
 
     def _take(self) -> Any:
         if self.is_inherited():
-            raise UnavailableError("the call belongs to the process that this one was forked from", is_final=True)
+            raise forked()
         try:
             return self._idle.pop()
         except IndexError:
@@ -241,7 +242,7 @@ def _driver(connection: Any) -> ModuleType:
     """The module of the driver, with its errors and its `paramstyle`."""
     if driver := _find_driver(type(_inner(connection))):
         return driver
-    raise TypeError(f"{type(connection).__name__} is not a connection of the DB-API 2.0")
+    raise TypeError(f"connect must return a connection of the DB-API 2.0, not {type(connection).__name__}")
 
 
 def _find_driver(kind: type) -> ModuleType | None:

@@ -81,10 +81,10 @@ class RowTable:
             if lock_column not in columns:
                 raise unfit(f"{name} has no column {lock_column}: run `tenure rowlock migrate`")
         if id not in columns:
-            raise unfit(f"{name} has no column {id}")
+            raise unfit(f"{name} has no column {id}: pass the name of its ID column as `id` to table()")
         self._id_kind = _id_kind(columns[id])
         if self._id_kind is None:
-            raise unfit(f"{name}.{id} is {columns[id]}: it must be a whole number or a text")
+            raise unfit(f"the ID column {name}.{id} is {columns[id]}: it must be a whole number or a text")
 
     @classmethod
     def find(cls, database: Database, name: str, id: str) -> "RowTable":
@@ -92,7 +92,7 @@ class RowTable:
         found = columns_of(database, name)
         table = cls(database.dialect, name, id, {column: kind.lower() for column, kind, _ in found}, found[0][2])
         if (id,) not in database.read(*_query(_UNIQUE, database.dialect, name)):
-            raise unfit(f"{name}.{id} is not unique by itself: name a column that is")
+            raise unfit(f"{name}.{id} is not unique by itself: `id` must name a column with its own unique index")
         return table
 
     def id_value(self, id: object) -> int | str:
@@ -112,7 +112,7 @@ class RowTable:
             if column in (ENGINE_ID, ATOMIC_KEY, self.id):
                 raise invalid(f"values has {column}, which identifies or locks the row and cannot be written")
             if column not in self._columns:
-                raise invalid(f"values does not fit: {self.name} has no column {column}")
+                raise invalid(f"values has an unknown key: {self.name} has no column {column}")
 
     def update(self, update: RowUpdate) -> list[Part]:
         """Locks, writes or unlocks a row. Matches one row, or none if another program was faster."""
@@ -165,7 +165,7 @@ def columns_of(database: Database, table: str) -> list[tuple[Any, ...]]:
     """Name and type of each column, and the whole name of the table."""
     found = database.read(*_query(_COLUMNS, database.dialect, table))
     if not found:
-        raise unfit(f"there is no table {table}: run `tenure rowlock migrate`")
+        raise unfit(f"there is no table {table}: check the name and the database, or run `tenure rowlock migrate`")
     return found
 
 
