@@ -13,13 +13,18 @@ import io.opentelemetry.sdk.testing.exporter.InMemorySpanExporter;
 import io.opentelemetry.sdk.trace.SdkTracerProvider;
 import io.opentelemetry.sdk.trace.data.SpanData;
 import io.opentelemetry.sdk.trace.export.SimpleSpanProcessor;
+import java.lang.reflect.InvocationHandler;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.DriverManager;
+import java.sql.PreparedStatement;
 import java.sql.SQLException;
 import java.time.Instant;
 import java.util.List;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
 import org.junit.jupiter.api.Test;
 
 /** The examples of the manual that need other libraries. */
@@ -47,6 +52,44 @@ final class RecipesTest {
             assertFalse(save(db, paused, 990));
             assertThrows(LockLostException.class, paused::close);
         }
+    }
+
+    static void execute(PreparedStatement query, Grant grant) throws SQLException {
+        var stop = grant.stopRequested();
+        var unused = stop.thenRun(() -> {
+            try {
+                query.cancel();
+            } catch (SQLException e) {
+                System.getLogger("jobs").log(System.Logger.Level.WARNING, "cannot cancel the query", e);
+            }
+        });
+        try {
+            if (grant.isStopRequested()) {
+                throw new CancellationException("the job must stop");
+            }
+            query.execute();
+        } finally {
+            stop.cancel(false);
+        }
+    }
+
+    @Test
+    void stopNoticeCancelsTheQueryAndPreventsTheNext() {
+        TestGrant lock = new TestGrant("invoices", 1);
+        var cancelled = new CountDownLatch(1);
+        InvocationHandler driver = (statement, method, arguments) -> {
+            if (method.getName().equals("cancel")) {
+                cancelled.countDown();
+                return null;
+            }
+            lock.lose("broken");
+            assertTrue(cancelled.await(1, TimeUnit.MINUTES));
+            throw new SQLException("cancelled");
+        };
+        var query = (PreparedStatement) java.lang.reflect.Proxy.newProxyInstance(
+                getClass().getClassLoader(), new Class<?>[] {PreparedStatement.class}, driver);
+        assertThrows(SQLException.class, () -> execute(query, lock.grant()));
+        assertThrows(CancellationException.class, () -> execute(query, lock.grant()));
     }
 
     static void traceWait(Tracer tracer, Grant grant) {
@@ -81,7 +124,7 @@ final class RecipesTest {
     void pageShowsThisCode() throws Exception {
         String page = Files.readString(Path.of("../../docs/program/java.md"));
         String source = Files.readString(Path.of("src/test/java/tenure/RecipesTest.java"));
-        for (String heading : List.of("## Reject a late write", "## Trace the wait")) {
+        for (String heading : List.of("## Reject a late write", "## Cancel a query", "## Trace the wait")) {
             String example = page.substring(page.indexOf(heading)).split("```(java)?\n")[1];
             assertTrue(source.replace("\n    ", "\n").contains(example), heading);
         }
