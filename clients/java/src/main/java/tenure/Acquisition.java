@@ -240,7 +240,7 @@ final class Acquisition {
         synchronized (client.scheduler()) {
             if (!result.isDone()) {
                 cancelTicket();
-                result.completeExceptionally(new InterruptedException("the caller has left"));
+                result.completeExceptionally(new InterruptedException("the wait for the lock was cancelled"));
                 finish();
             }
         }
@@ -329,7 +329,8 @@ final class Acquisition {
                     .log(
                             Level.WARNING,
                             "The thread " + claim.thread().getName() + " waits for " + claim.name()
-                                    + ", which it has acquired itself. Another thread must close that grant; asLock is reentrant");
+                                    + ", which it has acquired itself. It waits until another thread closes that grant. "
+                                    + "For a reentrant lock, use asLock");
         }
     }
 

@@ -19,14 +19,16 @@ record Address(boolean isTls, String host, int port, String authority, String pa
     static Address parse(String url) {
         require(
                 url.matches("(?is)https?://.*"),
-                "TENURE_URL must begin with http:// or https://; unix: and database URLs are not supported");
-        require(!url.contains("@"), "TENURE_URL: a user or password is not supported; use TENURE_API_KEY");
+                "url (TENURE_URL) must begin with http:// or https://; unix: and database URLs are not supported");
+        require(
+                !url.contains("@"),
+                "url (TENURE_URL) must not contain a user or password; use apiKey (TENURE_API_KEY)");
         Matcher parts = URL.matcher(url);
-        require(parts.matches(), "TENURE_URL must have the form http://host:port/path");
+        require(parts.matches(), "url (TENURE_URL) must have the form http://host:port/path");
         boolean isTls = parts.group(1) != null;
         String host = Objects.requireNonNullElse(parts.group(3), parts.group(4)).toLowerCase(Locale.ROOT);
         int port = Integer.parseInt(Objects.requireNonNullElse(parts.group(5), isTls ? "443" : "80"));
-        require(port > 0 && port <= 65_535, "TENURE_URL: the port must be 1 to 65535");
+        require(port > 0 && port <= 65_535, "the port in url (TENURE_URL) must be from 1 to 65535", port);
         String path = Objects.requireNonNullElse(parts.group(6), "").replaceAll("/+$", "");
         return new Address(isTls, host, port, parts.group(2), path);
     }

@@ -21,20 +21,27 @@ final class Arguments {
         }
     }
 
+    /** Adds the value to the message, so it must be short and not secret. */
+    static void require(boolean condition, String rule, Object value) {
+        if (!condition) {
+            throw new IllegalArgumentException(rule + ", but is " + value);
+        }
+    }
+
     static long nanos(Duration duration, String argument) {
-        require(!Objects.requireNonNull(duration, argument).isNegative(), argument + " must not be negative");
+        require(!Objects.requireNonNull(duration, argument).isNegative(), argument + " must not be negative", duration);
         return Math.min(TimeUnit.NANOSECONDS.convert(duration), FOREVER_NANOS);
     }
 
     static long positiveNanos(Duration duration, String argument) {
         long nanos = nanos(duration, argument);
-        require(nanos > 0, argument + " must be positive");
+        require(nanos > 0, argument + " must be positive", duration);
         return nanos;
     }
 
     static String name(String name) {
         text(name, "name", 512);
-        require(!name.isEmpty() && !name.equals(".") && !name.equals(".."), "name must not be empty, . or ..");
+        require(!name.isEmpty() && !name.equals(".") && !name.equals(".."), "name must not be empty, \".\" or \"..\"");
         return name;
     }
 
@@ -45,9 +52,11 @@ final class Arguments {
     }
 
     static String text(String text, String argument, int bytesMax) {
-        boolean isValid = Objects.requireNonNull(text, argument).getBytes(UTF_8).length <= bytesMax
-                && text.codePoints().allMatch(Arguments::isPrintable);
-        require(isValid, argument + " must be text of at most " + bytesMax + " bytes without control characters");
+        int bytes = Objects.requireNonNull(text, argument).getBytes(UTF_8).length;
+        require(bytes <= bytesMax, argument + " must be at most " + bytesMax + " bytes long in UTF-8", bytes);
+        require(
+                text.codePoints().allMatch(Arguments::isPrintable),
+                argument + " must not contain control characters or unpaired surrogates");
         return text;
     }
 

@@ -41,7 +41,10 @@ final class Blocks {
 
     void requireNotHeld(String name) {
         if (open().anyMatch(grant -> grant.tokens().containsKey(name))) {
-            throw new RejectedException("already_held", "this thread holds " + name + " already; asLock is reentrant");
+            throw new RejectedException(
+                    "already_held",
+                    "this thread holds " + name
+                            + " already, and would wait for itself; for a reentrant lock, use asLock");
         }
     }
 

@@ -29,7 +29,7 @@ final class BoundedBody implements HttpResponse.BodySubscriber<String> {
         if (bytes <= BYTES_MAX) {
             text.onNext(buffers);
         } else {
-            text.onError(new IOException("the response has more than " + BYTES_MAX + " bytes"));
+            text.onError(new IOException("the response has more than " + BYTES_MAX + " bytes; check the server's URL"));
             subscription.cancel();
         }
     }

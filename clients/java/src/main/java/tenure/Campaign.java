@@ -47,7 +47,8 @@ final class Campaign<E extends Exception> {
             if (isInterrupted || !grant.state().hasNotice()) {
                 throw e;
             }
-            client.reporter().log(Level.INFO, "A term of " + grant.name() + " has ended with " + e);
+            client.reporter()
+                    .log(Level.INFO, "This program no longer leads " + grant.name() + ". Its work has ended with " + e);
         }
     }
 

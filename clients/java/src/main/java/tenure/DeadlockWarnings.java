@@ -160,7 +160,7 @@ final class DeadlockWarnings {
 
     private void warnOfLongWait(Claim held, Claim wanted) {
         warn("The thread " + wanted.thread().getName() + " has " + names(held) + " and still waits for " + names(wanted)
-                + ". If this is a deadlock, the server cannot find it");
+                + ". If this is a deadlock, the server cannot detect it");
     }
 
     private void warn(String finding) {

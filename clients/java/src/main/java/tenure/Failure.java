@@ -38,7 +38,8 @@ final class Failure extends IOException {
     static Failure foreign(Address address, int status, Optional<String> location) {
         String target = location.map(url -> ", Location: " + url.replaceAll("\\?.*", ""))
                 .orElse("");
-        String message = address.authority() + ": status " + status + " from a server that is not Tenure" + target;
+        String message = address.authority() + ": status " + status + " from a proxy or server that is not Tenure"
+                + target + "; check the URL, and that the server is running";
         return new Failure(message, null, true, status);
     }
 

@@ -63,7 +63,7 @@ final class FakeRoutes {
     private List<Entry> requireHolders(String name) {
         List<Entry> holders = locks.holders(name);
         if (holders.isEmpty()) {
-            throw new IllegalStateException("nobody holds the lock " + name);
+            throw new IllegalStateException("cannot break or recall the lock " + name + ", because nobody holds it");
         }
         return holders;
     }
@@ -120,7 +120,10 @@ final class FakeRoutes {
             return problem(410, "request_finished", Map.of());
         }
         if (locks.hasOtherSize(entry)) {
-            return problem(409, "capacity_mismatch", Map.of("detail", "the lock is in use with another size"));
+            return problem(
+                    409,
+                    "capacity_mismatch",
+                    Map.of("detail", "all holders of a lock must give the same number of permits"));
         }
         if (byLease.putIfAbsent(entry.lease, entry) == null) {
             locks.add(entry);
@@ -165,7 +168,7 @@ final class FakeRoutes {
         boolean isDue = fields.has("rerun") || !now.isBefore(dueTimes.getOrDefault(name, now));
         Map<String, ?> grant = isDue ? acquire(session, fields) : Map.of();
         if (!grant.containsKey("lease")) {
-            return Map.of("started", false, "message", name + " is not due, or held");
+            return Map.of("started", false, "message", name + " is running, or not yet due");
         }
         if (!fields.has("rerun")) {
             dueTimes.put(name, now.plusNanos(fields.nanos("every") / 10 * 9));

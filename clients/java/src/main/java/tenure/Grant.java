@@ -68,7 +68,9 @@ public final class Grant implements AutoCloseable {
      */
     public void check() {
         if (!isValid()) {
-            throw state.isLost() ? state.newLossException() : new IllegalStateException(name() + " was released");
+            throw state.isLost()
+                    ? state.newLossException()
+                    : new IllegalStateException("the lock " + name() + " was already released; acquire it again");
         }
     }
 

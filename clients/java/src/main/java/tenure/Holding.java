@@ -86,12 +86,12 @@ final class Holding extends GrantState {
         } else if (handle != null && (handle.refersTo(null) || claim.isOfEndedThread())) {
             String cause = claim.isOfEndedThread()
                     ? "its thread " + claim.thread().getName() + " has ended"
-                    : "its grant was dropped";
+                    : "its Grant was garbage collected";
             client.reporter()
                     .log(
                             Level.WARNING,
                             "The lock " + name() + " was never released, and " + cause
-                                    + ". It stays held; LockOptions.atMost sets a limit");
+                                    + ". It stays held. Close each Grant, or use withLock");
             handle = null;
         }
     }
@@ -152,7 +152,8 @@ final class Holding extends GrantState {
             client.reporter().log(Level.WARNING, loss().value().getMessage());
             client.reporter().report(listener -> listener.lost(name(), notice.reason()));
         } else if (notice.within().isPresent()) {
-            client.reporter().log(Level.WARNING, "The lock " + name() + " is " + notice);
+            client.reporter()
+                    .log(Level.WARNING, "The lock " + name() + " is " + notice + ". Finish the work and release it");
         }
     }
 
@@ -220,7 +221,8 @@ final class Holding extends GrantState {
             result.completeExceptionally(newLossException());
         } else if (response == null && !session.hasEnded()) {
             Failure failure = release.lastFailure();
-            String problem = "the release of " + name() + " continues in the background: " + failure.getMessage();
+            String problem = "the release of " + name() + " is not confirmed, and is retried in the background: "
+                    + failure.getMessage();
             result.completeExceptionally(new OutcomeUnknownException(problem, failure.origin()));
         } else if (response == null || isGone || response.isSuccess()) {
             result.complete(null);

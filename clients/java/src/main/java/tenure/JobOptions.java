@@ -69,7 +69,7 @@ public final class JobOptions {
 
     /** Sets how often other calls repeat a run without success within its period: up to 10, by default 0. */
     public JobOptions retries(int retries) {
-        require(retries >= 0, "retries must not be negative");
+        require(retries >= 0, "retries must not be negative", retries);
         return with("retries", retries);
     }
 
@@ -84,7 +84,7 @@ public final class JobOptions {
      */
     public JobOptions overdueAfter(Duration overdueAfter) {
         long nanos = Arguments.positiveNanos(overdueAfter, "overdueAfter");
-        require(nanos <= DURATION_MAX.toNanos(), "overdueAfter must be at most 366 days");
+        require(nanos <= DURATION_MAX.toNanos(), "overdueAfter must be at most 366 days", overdueAfter);
         return with("overdue_after", Json.seconds(nanos));
     }
 

@@ -12,7 +12,7 @@ public final class LockLostException extends TenureException {
     }
 
     LockLostException(String name, Stop loss) {
-        super("lost", "The lock " + name + " is lost: " + loss, loss.cause());
+        super("lost", "The lock " + name + " is lost: " + loss + explain(loss.reason()), loss.cause());
         this.loss = loss;
     }
 
@@ -36,5 +36,18 @@ public final class LockLostException extends TenureException {
 
     Stop notice() {
         return loss;
+    }
+
+    private static String explain(String reason) {
+        return switch (String.valueOf(reason)) {
+            case "unreachable" -> ". No server has renewed the lock in time";
+            case "at_most" -> ". The work took longer than the lock's time limit, such as atMost or lockAtMostFor";
+            case "closed" -> ". The client was closed before the work had ended";
+            case "broken" -> ". An operator has taken the lock away";
+            case "expired" -> ". The lock was not renewed in time";
+            case "session_ended" -> ". The client's session has expired or was ended";
+            case "unknown" -> ". The server has no record of the grant";
+            default -> "";
+        };
     }
 }

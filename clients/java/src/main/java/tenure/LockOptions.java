@@ -50,8 +50,8 @@ public final class LockOptions {
 
     /** Returns options for {@code weight} permits of a semaphore. All holders must give the same size. */
     public static LockOptions semaphore(int permits, int weight) {
-        require(permits > 0, "permits must be positive");
-        require(weight > 0 && weight <= permits, "weight must be 1 to permits");
+        require(permits > 0, "permits must be positive", permits);
+        require(weight > 0 && weight <= permits, "weight must be from 1 to permits (" + permits + ")", weight);
         return new LockOptions(Map.of("permits", permits, "weight", weight));
     }
 
@@ -77,7 +77,7 @@ public final class LockOptions {
     /** Keeps the lock unavailable for this long, up to 60 s, if the session ends without a release. */
     public LockOptions lockDelay(Duration lockDelay) {
         long nanos = Arguments.nanos(lockDelay, "lockDelay");
-        require(nanos <= TimeUnit.MINUTES.toNanos(1), "lockDelay must be at most 60 s");
+        require(nanos <= TimeUnit.MINUTES.toNanos(1), "lockDelay must be at most 60 s", lockDelay);
         return with("lock_delay", Json.seconds(nanos));
     }
 

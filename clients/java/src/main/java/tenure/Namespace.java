@@ -21,10 +21,10 @@ record Namespace(String prefix) {
         }
         require(
                 parameters.stream().allMatch(it -> it.startsWith("prefix=")),
-                "TENURE_URL: the only parameter is ?prefix=");
-        require(parameters.size() == 1, "TENURE_URL: the prefix is given twice");
+                "url (TENURE_URL) has an unknown parameter; the only parameter allowed is ?prefix=");
+        require(parameters.size() == 1, "url (TENURE_URL) has ?prefix= twice; remove one");
         String prefix = decode(parameters.get(0).substring("prefix=".length()));
-        return new Namespace(Arguments.text(prefix, "TENURE_URL: the prefix", 512));
+        return new Namespace(Arguments.text(prefix, "?prefix= in url (TENURE_URL)", 512));
     }
 
     String qualify(String name) {
@@ -42,7 +42,7 @@ record Namespace(String prefix) {
     }
 
     private static String decode(String text) {
-        String problem = "TENURE_URL: the prefix is wrongly percent-encoded";
+        String problem = "?prefix= in url (TENURE_URL) must be percent-encoded UTF-8; write % as %25";
         require(!text.matches("(?s).*%(?!\\p{XDigit}{2}).*"), problem);
         // URLDecoder is for forms: it takes + for a space, and replaces invalid UTF-8.
         String decoded = URLDecoder.decode(text.replace("+", "%2B"), UTF_8);

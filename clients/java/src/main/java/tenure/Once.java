@@ -130,7 +130,7 @@ final class Once {
     private boolean awaitRetry(Response plan, Response skip) {
         long leftNanos = plan.has("hold") ? Long.MAX_VALUE : options.waitNanos() - (System.nanoTime() - startNanos);
         if (leftNanos <= 0) {
-            warn("Skipped " + claim.name() + " at the limit of its wait: " + message(skip, "message"));
+            warn("Skipped " + claim.name() + " at the limit of its wait (waitAtMost): " + message(skip, "message"));
             return false;
         }
         return run.awaitRetry(Math.min(skip.nanos("retry_after"), leftNanos));
@@ -139,7 +139,7 @@ final class Once {
     private void warnOfOverdueAfter() {
         if (options.hasOverdueAfter()) {
             warn("overdueAfter of " + claim.name()
-                    + " has no effect: upgrade the servers, and raise them to format version 9");
+                    + " has no effect below format version 9; upgrade the servers, and raise their --format-version");
         }
     }
 
@@ -173,7 +173,8 @@ final class Once {
         if (!options.isOnlyInterval()) {
             throw new RejectedException(
                     "not_supported",
-                    "a schedule, retries, hungAfter and rerun need jobs: upgrade the servers, and raise them to format version 6");
+                    "a schedule, retries, hungAfter and rerun need format version 6; "
+                            + "upgrade the servers, and raise their --format-version");
         }
         return Optional.empty();
     }

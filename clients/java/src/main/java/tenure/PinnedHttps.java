@@ -136,7 +136,7 @@ final class PinnedHttps extends SSLSocketFactory {
         try (InputStream input = status < 400 ? http.getInputStream() : http.getErrorStream()) {
             byte[] body = input == null ? new byte[0] : input.readNBytes(BoundedBody.BYTES_MAX + 1);
             if (body.length > BoundedBody.BYTES_MAX || body.length < http.getContentLengthLong()) {
-                throw new IOException("status " + status + " with a body that is incomplete or too long");
+                throw new IOException("the response with status " + status + " is incomplete or too long");
             }
             return new Connections.Reply(
                     status, new String(body, UTF_8), Optional.ofNullable(http.getHeaderField("Location")));
@@ -144,6 +144,6 @@ final class PinnedHttps extends SSLSocketFactory {
     }
 
     private SocketException otherAddress() {
-        return new SocketException("connections go only to " + ip);
+        return new SocketException("this socket factory can connect only to the Tenure server at " + ip);
     }
 }

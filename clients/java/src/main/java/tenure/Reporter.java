@@ -60,11 +60,14 @@ final class Reporter {
         try {
             call.run();
         } catch (RuntimeException e) {
-            logger.log(Level.WARNING, "The logger or listener has failed", e);
+            logger.log(Level.WARNING, "The program's logger or LockListener has thrown an exception", e);
         }
         long count = dropped.getAndSet(0);
         if (count > 0) {
-            logger.log(Level.WARNING, count + " lines and events were dropped, as " + PENDING_MAX + " were pending");
+            logger.log(
+                    Level.WARNING,
+                    count + " log lines and events were dropped, because the logger or LockListener is too slow: "
+                            + PENDING_MAX + " were waiting for it");
         }
     }
 }

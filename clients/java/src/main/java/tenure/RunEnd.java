@@ -38,6 +38,7 @@ record RunEnd(String outcome, String detail) {
     }
 
     String describeAsUnrecorded(String name) {
-        return "The run of " + name + " may not be recorded as " + outcome;
+        return "The run of " + name + " may not be recorded as " + outcome
+                + " at the server (check with `tenure jobs`)";
     }
 }

@@ -60,7 +60,7 @@ final class Scheduler {
         try {
             task.run();
         } catch (RuntimeException | LinkageError e) {
-            reporter.logError("A task of the client has failed", e);
+            reporter.logError("An internal task of the Tenure client has failed. This may be a bug", e);
         }
     }
 

@@ -115,7 +115,11 @@ final class Session {
         call.whenOver(() -> {
             if (call.response().isEmpty()) {
                 String cause = call.lastFailure().getMessage();
-                client.reporter().log(Level.WARNING, "The session is left to expire: " + cause);
+                client.reporter()
+                        .log(
+                                Level.WARNING,
+                                "The client could not end its session, so any remaining locks stay held "
+                                        + "until it expires: " + cause);
             }
             action.run();
         });
@@ -201,7 +205,8 @@ final class Session {
             client.reporter()
                     .log(
                             Level.WARNING,
-                            "A keep-alive was refused: " + response.toFailure().getMessage());
+                            "The server refused to renew the session. Its locks will be lost if this continues: "
+                                    + response.toFailure().getMessage());
         }
         lastFailure = response.toFailure();
         if (sent.equals(awaitedSince)) {

@@ -29,7 +29,7 @@ final class Settings {
     List<Address> addresses() {
         List<Address> addresses =
                 urls().map(url -> Address.parse(url.split("\\?", 2)[0])).toList();
-        require(!addresses.isEmpty(), "TENURE_URL has no address");
+        require(!addresses.isEmpty(), "url (TENURE_URL) has no address; give one such as https://host:7420");
         return addresses;
     }
 
@@ -38,7 +38,7 @@ final class Settings {
                 .filter(it -> !it.equals(Namespace.NONE))
                 .distinct()
                 .toList();
-        require(given.size() <= 1, "TENURE_URL: all servers must have the same prefix");
+        require(given.size() <= 1, "all servers in url (TENURE_URL) must have the same prefix");
         return given.isEmpty() ? Namespace.NONE : given.get(0);
     }
 
@@ -53,7 +53,7 @@ final class Settings {
     /** Reads the file each time. Empty if there is no key. */
     String apiKey() {
         String key = findApiKey();
-        require(key.matches("[ -~]*"), "the API key must be printable ASCII");
+        require(key.matches("[ -~]*"), "the API key must be one line of printable ASCII");
         return key;
     }
 
@@ -117,7 +117,7 @@ final class Settings {
         }
         String text = file("TENURE_API_KEY_FILE");
         if (text != null) {
-            require(!text.isBlank(), "TENURE_API_KEY_FILE: the file is empty");
+            require(!text.isBlank(), "apiKeyFile (TENURE_API_KEY_FILE) must contain an API key, but the file is empty");
             return firstLine(text);
         }
         Path local = expand(get("TENURE_DATA", "tenure-data")).resolve("api-key");
@@ -133,9 +133,11 @@ final class Settings {
     private static Map.Entry<String, String> header(String line) {
         require(
                 line.matches("[\\w!#$%&'*+.^`|~-]+:[\\t -~]*"),
-                "TENURE_HEADERS must have one Name: value on each line");
+                "headers (TENURE_HEADERS) must have one \"Name: value\" in ASCII on each line");
         String[] parts = line.split(":", 2);
-        require(!line.matches(OWN_HEADERS), "TENURE_HEADERS: the client sets " + parts[0]);
+        require(
+                !line.matches(OWN_HEADERS),
+                "headers (TENURE_HEADERS) must not contain " + parts[0] + ", which is reserved for the client");
         return Map.entry(parts[0], parts[1].strip());
     }
 

@@ -169,7 +169,7 @@ final class Shutdown {
             client.reporter()
                     .log(
                             Level.WARNING,
-                            "The client is closed, and these locks can stay held for their whole time: " + names);
+                            "The client is closed, and these locks can stay held until their time limit: " + names);
         }
         runs.forEach(JobRun::abandon);
         finish();

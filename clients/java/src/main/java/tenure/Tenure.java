@@ -163,7 +163,8 @@ public final class Tenure implements AutoCloseable {
     /**
      * Waits for a lock without a thread. The future fails with the exceptions of
      * {@link #acquire(String, Duration, LockOptions)}, and its callbacks may block. Cancelling it, or a timeout on it,
-     * ends the wait. That is not true of futures that are derived from it.
+     * ends the wait. Cancelling a derived future, or a timeout on one, skips its callback, so that nothing closes the
+     * grant. To prevent that, call {@link CompletableFuture#copy} on the stage that closes the grant, and use the copy.
      */
     public CompletableFuture<Grant> acquireAsync(String name, Duration wait, LockOptions options) {
         return acquireAllAsync(only(name), wait, options);
@@ -228,6 +229,9 @@ public final class Tenure implements AutoCloseable {
      *
      * <p>The call can wait for another run to end, until the end of the period or {@link JobOptions#waitAtMost}.
      * An interruption or {@link #requestStop} ends that wait with the result false.
+     *
+     * <p>The call throws what the task throws, and a {@link TenureException} in an outage. Catch both in a periodic
+     * task of a {@link java.util.concurrent.ScheduledExecutorService}, which never runs it again after an exception.
      *
      * @return whether the task has run
      * @throws IllegalArgumentException if the server rejects the schedule
@@ -361,7 +365,9 @@ public final class Tenure implements AutoCloseable {
         public Builder sessionTtl(Duration ttl) {
             long nanos = Arguments.nanos(ttl, "ttl");
             Arguments.require(
-                    nanos >= 100_000_000 && nanos <= TimeUnit.DAYS.toNanos(366), "ttl must be 100 ms to 366 days");
+                    nanos >= 100_000_000 && nanos <= TimeUnit.DAYS.toNanos(366),
+                    "ttl of the session must be from 100 ms to 366 days",
+                    ttl);
             ttlNanos = nanos;
             return this;
         }

@@ -95,7 +95,7 @@ public final class TenureLock implements Lock {
     /** Always throws {@link UnsupportedOperationException}. */
     @Override
     public Condition newCondition() {
-        throw new UnsupportedOperationException("a distributed lock has no conditions");
+        throw new UnsupportedOperationException("TenureLock does not support newCondition");
     }
 
     private void lockWithin(long waitNanos) throws InterruptedException {
@@ -128,7 +128,9 @@ public final class TenureLock implements Lock {
             return false;
         }
         if (!hold.options().covers(options)) {
-            throw new RejectedException("already_held", "this thread holds " + name + " in another mode");
+            throw new RejectedException(
+                    "already_held",
+                    "this thread holds " + name + " in another mode, such as for reading; unlock it first");
         }
         hold.grant().check();
         holds.put(key(), hold.plus(1));

@@ -101,7 +101,7 @@ public final class TestServer implements AutoCloseable {
             }
             Thread.sleep(POLL_MILLIS);
         }
-        throw new IOException("the server has not started: " + Files.readString(log));
+        throw new IOException("the test server has not started. Its output: " + Files.readString(log));
     }
 
     private void operate(String path, Map<String, ?> body) {

@@ -143,7 +143,10 @@ public final class TimedLock implements AutoCloseable {
             change = confirmed;
         }
         if (!Futures.awaitUninterruptibly(change, client.timing().connectNanos())) {
-            client.reporter().log(Level.WARNING, "The release of " + name + " continues in the background");
+            client.reporter()
+                    .log(
+                            Level.WARNING,
+                            "The release of " + name + " is not confirmed, and is retried in the background");
         }
     }
 

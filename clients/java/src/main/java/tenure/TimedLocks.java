@@ -72,7 +72,7 @@ final class TimedLocks {
             client.reporter()
                     .log(
                             Level.WARNING,
-                            "The API key's max_ttl is below the time of the lock " + name
+                            "The API key's max_ttl is shorter than the time requested for the lock " + name
                                     + ". Such locks are renewed, but others can get them within " + seconds
                                     + " s if this program is cut off. Raise max_ttl");
         }

@@ -2,6 +2,7 @@ package tenure;
 
 import static tenure.Arguments.require;
 
+import java.time.Duration;
 import java.util.concurrent.TimeUnit;
 
 /** The durations among the settings of a client. */
@@ -12,7 +13,10 @@ record Timing(long ttlNanos, long graceNanos, long connectNanos, long closeNanos
     static final long CLEANUP_NANOS = TimeUnit.MILLISECONDS.toNanos(250);
 
     Timing {
-        require(graceNanos <= ttlNanos / 2, "grace must be at most half of the session's TTL");
+        require(
+                graceNanos <= ttlNanos / 2,
+                "grace must be at most half of sessionTtl (" + Duration.ofNanos(ttlNanos) + ")",
+                Duration.ofNanos(graceNanos));
         connectNanos = Math.max(connectNanos, ALLOWANCE_NANOS);
     }
 

@@ -72,7 +72,9 @@ final class Tls {
         var encoded = new PKCS8EncodedKeySpec(Base64.getMimeDecoder().decode(key.group(1)));
         KeyFactory keys = KeyFactory.getInstance(chain[0].getPublicKey().getAlgorithm());
         PrivateKey secret = keys.generatePrivate(encoded);
-        require(isPair(secret, chain[0]), "TENURE_KEY does not belong to TENURE_CERT");
+        require(
+                isPair(secret, chain[0]),
+                "the private key (TENURE_KEY) does not belong to the certificate (TENURE_CERT)");
         KeyStore store = emptyStore();
         store.setKeyEntry("client", secret, new char[0], chain);
         return keyManagers(store, new char[0]);
@@ -107,7 +109,7 @@ final class Tls {
     }
 
     private static Certificate[] certificates(String pem, String variable) throws GeneralSecurityException {
-        require(pem.contains("-BEGIN CERTIFICATE-"), variable + " has no certificate in PEM");
+        require(pem.contains("-BEGIN CERTIFICATE-"), variable + " must be a file with a certificate in PEM format");
         var input = new ByteArrayInputStream(pem.getBytes(UTF_8));
         return CertificateFactory.getInstance("X.509")
                 .generateCertificates(input)

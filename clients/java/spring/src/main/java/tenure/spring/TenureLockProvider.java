@@ -49,7 +49,8 @@ public final class TenureLockProvider implements ExtensibleLockProvider {
      */
     public static Grant grant(String name) {
         return RunningJob.findGrant(name)
-                .orElseThrow(() -> new IllegalStateException("this thread runs no job with the lock " + name));
+                .orElseThrow(() -> new IllegalStateException("this thread runs no job with the lock " + name
+                        + "; call grant inside the method whose @SchedulerLock has that name"));
     }
 
     @Override
