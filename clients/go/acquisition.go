@@ -81,7 +81,7 @@ func (c *Client) acquire(ctx context.Context, names []string, options []LockOpti
 		done:  make(chan struct{}),
 	}
 	if a.job != (jobTerms{}) {
-		return nil, errors.New("only Once accepts the options of a scheduled job")
+		return nil, errors.New("only Once accepts the options of a scheduled job, such as WithSchedule and WithStartWait")
 	}
 	if err := a.validate(); err != nil {
 		return nil, err
@@ -127,8 +127,8 @@ func (c *claim) checkLocked() error {
 			continue
 		}
 		if slices.ContainsFunc(c.names, outer.has) {
-			rejection := &Error{Code: "already_held", Detail: "the context is that of a grant of the same lock"}
-			return withCause(rejection, outer.loss)
+			const detail = "this call runs inside the same lock, and would wait for itself; use the outer grant"
+			return withCause(&Error{Code: "already_held", Detail: detail}, outer.loss)
 		}
 		c.under = outer.lease
 	}

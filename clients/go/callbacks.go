@@ -53,13 +53,13 @@ func (l *logger) warnAndWait(ctx context.Context, message string, attributes ...
 // turns a panic into an error.
 func isolate[T any](ctx context.Context, function func() (T, error)) (T, error) {
 	var value, none T
-	err := errors.New("a callback has ended its goroutine")
+	err := errors.New("code given to WithTransport or WithHeaderFunc has called runtime.Goexit; it must return")
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		defer func() {
 			if cause := recover(); cause != nil {
-				err = fmt.Errorf("panic in a callback: %v", cause)
+				err = fmt.Errorf("panic in a callback, such as that of WithTransport or WithHeaderFunc: %v", cause)
 			}
 		}()
 		value, err = function()

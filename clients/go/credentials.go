@@ -37,7 +37,7 @@ func readCredentials(s *settings, addresses []*url.URL) (*credentials, error) {
 	var err error
 	switch {
 	case control.MatchString(s.key):
-		return nil, errors.New("the API key has a control character")
+		return nil, errors.New("the API key (TENURE_API_KEY or WithAPIKey) must be one line without control characters")
 	case s.key == "" && s.keyFile != "":
 		c.keyFile = s.keyFile
 		if first.key, err = readKey(c.keyFile); err != nil {
@@ -116,7 +116,7 @@ func (c *credentials) reloadRoots() error {
 	roots := x509.NewCertPool()
 	isCut := bytes.Count(content, []byte("-----BEGIN")) != bytes.Count(content, []byte("-----END"))
 	if isCut || !roots.AppendCertsFromPEM(content) {
-		return errors.New("it has none, or is incomplete")
+		return errors.New("the file contains no certificate, or an incomplete one")
 	}
 	c.roots.Store(roots)
 	return nil
@@ -143,7 +143,7 @@ func readKey(path string) (string, error) {
 	line, _, _ := strings.Cut(strings.TrimSpace(strings.TrimPrefix(string(content), "\uFEFF")), "\n")
 	key := strings.TrimSpace(line)
 	if key == "" || control.MatchString(key) {
-		return "", errors.New("it is empty, or has a control character")
+		return "", errors.New("the file is empty, or its first line contains a control character")
 	}
 	return key, nil
 }

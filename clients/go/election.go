@@ -81,7 +81,7 @@ func (c *Client) campaign(ctx context.Context, name string, options []LockOption
 		if ctx.Err() != nil || errors.Is(err, ErrClosed) || errors.Is(err, ErrHeld) {
 			return nil, err
 		}
-		c.log.warn(ctx, "tenure: campaign failed", "name", name, "error", err)
+		c.log.warn(ctx, "tenure: request to become leader failed", "name", name, "error", err)
 		isAway := errors.Is(err, ErrUnavailable) || errors.Is(err, ErrUnknown)
 		if c.transport.hasNeverTrusted(err) || !isAway && !c.transport.mayGetNewKey(err) {
 			return nil, err

@@ -68,7 +68,22 @@ type LostError struct {
 	Reason, By, Why string
 }
 
-func (e *LostError) Error() string { return fmt.Sprintf("%v: %s", ErrLost, e.Reason) }
+var lossExplanations = map[string]string{
+	"unreachable":   "no server has renewed it in time",
+	"at_most":       "it was held longer than WithAtMost allows",
+	"closed":        "the client was closed before Unlock",
+	"broken":        "an operator has taken it away",
+	"expired":       "it was not renewed in time",
+	"session_ended": "the client's session has expired or was ended",
+	"unknown":       "the server has no record of this grant",
+}
+
+func (e *LostError) Error() string {
+	if explanation, ok := lossExplanations[e.Reason]; ok {
+		return fmt.Sprintf("%v: %s: %s", ErrLost, e.Reason, explanation)
+	}
+	return fmt.Sprintf("%v: %s", ErrLost, e.Reason)
+}
 
 func (e *LostError) Unwrap() error { return ErrLost }
 
@@ -80,7 +95,9 @@ type RecallError struct {
 	By, Why string
 }
 
-func (e *RecallError) Error() string { return fmt.Sprintf("%v: %s", ErrRecalled, e.Why) }
+func (e *RecallError) Error() string {
+	return fmt.Sprintf("%v: an operator asks for its release: %s", ErrRecalled, cmp.Or(e.Why, "no reason given"))
+}
 
 func (e *RecallError) Unwrap() error { return ErrRecalled }
 

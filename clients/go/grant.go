@@ -94,6 +94,6 @@ func (g *Grant) UnlockContext(ctx context.Context) error {
 // warnIfLocked uses no channel of the client: that is fatal in a finalizer if a test has made it under synctest.
 func (g *Grant) warnIfLocked() {
 	if !g.isUnlocked.Load() && !g.holding.client.transport.isClosed.Load() {
-		g.holding.warn("tenure: grant dropped without Unlock")
+		g.holding.warn("tenure: grant dropped without Unlock, so its lock stays held; defer Unlock, or use Client.Do")
 	}
 }

@@ -20,8 +20,6 @@ var (
 	headerValue = regexp.MustCompile(`^[\t\PC]*$`)
 	// reservedHeader would change the meaning of a request or the form of its response.
 	reservedHeader = regexp.MustCompile(`(?i)^(host|authorization|accept(-encoding)?|content-\w+|transfer-encoding)$`)
-
-	errWrongHeader = errors.New("TENURE_HEADERS or WithHeader has a wrong or reserved header")
 )
 
 // headers are those that the program adds to each request.
@@ -41,16 +39,27 @@ func newHeaders(s *settings, log *logger) (*headers, error) {
 		if hasColon {
 			fixed.Add(name, strings.TrimSpace(value))
 		} else if name != "" {
-			return nil, errWrongHeader
+			return nil, errors.New(`TENURE_HEADERS or WithHeaders must have one "Name: value" on each line`)
 		}
 	}
 	for name, values := range fixed {
-		isWellFormed := headerName.MatchString(name) && headerValue.MatchString(strings.Join(values, ""))
-		if !isWellFormed || reservedHeader.MatchString(name) {
-			return nil, errWrongHeader
+		if err := validateHeader(name, values); err != nil {
+			return nil, fmt.Errorf("TENURE_HEADERS or WithHeader: %w", err)
 		}
 	}
 	return &headers{fixed: fixed, function: s.headerFunc, log: log}, nil
+}
+
+func validateHeader(name string, values []string) error {
+	switch {
+	case !headerName.MatchString(name):
+		return errors.New(`a header's name must consist of letters, digits, "-", "_" and "."`)
+	case !headerValue.MatchString(strings.Join(values, "")):
+		return errors.New("a header's value must not contain control characters")
+	case reservedHeader.MatchString(name):
+		return fmt.Errorf("the header %.64s is reserved for the client; remove it", name)
+	}
+	return nil
 }
 
 func (h *headers) addTo(request *http.Request, key string) error {
@@ -84,7 +93,7 @@ func (h *headers) currentOrLast(ctx context.Context) (http.Header, error) {
 		return header, err
 	}
 	if !h.isFailing.Swap(true) {
-		h.log.warn(ctx, "tenure: header function failed", "error", err)
+		h.log.warn(ctx, "tenure: the function of WithHeaderFunc failed; its last headers are used", "error", err)
 	}
 	return *h.last.Load(), nil
 }

@@ -185,7 +185,7 @@ func (h *holding) loseLocked(cause error) {
 	h.stopLocked(cause)
 	h.leaveSessionLocked()
 	if !errors.Is(cause, ErrClosed) { // Close has one warning for all.
-		h.warn("tenure: lock lost", "error", cause)
+		h.warn("tenure: lock lost; its work must stop", "error", cause)
 	}
 }
 
@@ -193,7 +193,8 @@ func (h *holding) recallLocked(recall *RecallError) {
 	if h.recall == nil {
 		h.recall = recall
 		h.stopLocked(recall)
-		h.warn("tenure: lock recalled", "within", recall.Within, "by", recall.By, "why", recall.Why)
+		h.warn("tenure: lock recalled by an operator; finish the work and unlock",
+			"within", recall.Within, "by", recall.By, "why", recall.Why)
 	}
 }
 

@@ -86,16 +86,22 @@ type jobTerms struct {
 
 func (j jobTerms) validate(every time.Duration) error {
 	switch {
-	case every < 0 || (every == 0) == (j.schedule == ""):
-		return errors.New("every must be positive, or 0 together with WithSchedule")
+	case every != 0 && j.schedule != "":
+		return fmt.Errorf(`the interval "every" must be 0 if WithSchedule is given, but is %v`, every)
+	case every <= 0 && j.schedule == "":
+		return fmt.Errorf(`the interval "every" must be positive unless WithSchedule is given, but is %v`, every)
 	case j.timeZone != "" && j.schedule == "":
-		return errors.New("WithTimeZone needs WithSchedule")
-	case j.retries < 0 || j.hungAfter < 0:
-		return errors.New("WithRetries and WithHungAfter need a value that is not negative")
-	case j.overdueAfter < 0 || j.wait < 0:
-		return errors.New("WithOverdueAfter and WithStartWait need a duration that is not negative")
+		return errors.New("WithTimeZone must be used together with WithSchedule")
+	case j.retries < 0:
+		return fmt.Errorf("WithRetries must not be negative, but is %v", j.retries)
+	case j.hungAfter < 0:
+		return fmt.Errorf("WithHungAfter must not be negative, but is %v", j.hungAfter)
+	case j.overdueAfter < 0:
+		return fmt.Errorf("WithOverdueAfter must not be negative, but is %v", j.overdueAfter)
+	case j.wait < 0:
+		return fmt.Errorf("WithStartWait must not be negative, but is %v", j.wait)
 	case j.ttl != 0 && j.ttl < ttlMin:
-		return errors.New("WithRunTTL needs at least 100 ms")
+		return fmt.Errorf("WithRunTTL must be at least %v, but is %v", ttlMin, j.ttl)
 	}
 	return nil
 }
@@ -113,7 +119,7 @@ func (c *Client) startRun(
 	if err := t.validate(); err != nil {
 		return nil, err
 	}
-	obstacle := errors.New("exclude WithShared and WithPermits")
+	obstacle := errors.New("cannot be used with WithShared or WithPermits")
 	if !t.isShared && !t.isSemaphore {
 		h, err := newRun(ctx, c, t, every).start()
 		// With a lock delay, the server would not take that lock for a run, and would grant it between two runs.
@@ -123,9 +129,9 @@ func (c *Client) startRun(
 		if !lacksJobs(err) {
 			return h, err
 		}
-		obstacle = fmt.Errorf("need format version 6, so upgrade the servers: %w", err)
+		obstacle = fmt.Errorf("need format version 6; upgrade the servers, and raise their --format-version: %w", err)
 	} else if t.job.overdueAfter > 0 {
-		return nil, errors.New("WithOverdueAfter excludes WithShared and WithPermits")
+		return nil, errors.New("WithOverdueAfter cannot be used with WithShared or WithPermits")
 	}
 	if t.job.schedule != "" || t.job.retries > 0 || t.job.hungAfter > 0 || t.job.isRerun {
 		return nil, fmt.Errorf("WithSchedule, WithRetries, WithHungAfter and WithRerun %w", obstacle)

@@ -74,7 +74,8 @@ func (h *holding) releaseRun(ctx context.Context, end wire.RunEnd) (err error) {
 		}
 	}
 	if err != nil {
-		h.client.log.warnAndWait(ctx, "tenure: outcome not recorded", "name", h.name, "outcome", end.Outcome, "error", err)
+		h.client.log.warnAndWait(ctx, "tenure: the run has ended, but the server may not have recorded its outcome",
+			"name", h.name, "outcome", end.Outcome, "error", err)
 	}
 	return err
 }
@@ -103,7 +104,8 @@ func (h *holding) concludeRun(caller context.Context) {
 		awaitBriefly(caller, h.released, inFlightAllowance)
 	}
 	if !hasHappened(h.released) {
-		h.client.log.warnAndWait(caller, "tenure: outcome not recorded yet", "name", h.name)
+		h.client.log.warnAndWait(caller, "tenure: the run's outcome is not recorded yet; call Close before the program exits",
+			"name", h.name)
 	} else if h.run != nil {
 		awaitBriefly(caller, h.run.ended, inFlightAllowance)
 	}

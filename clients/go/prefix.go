@@ -18,18 +18,19 @@ func parsePrefix(query string) (namePrefix, error) {
 	}
 	encoded, isPrefix := strings.CutPrefix(query, "prefix=")
 	if !isPrefix || strings.Contains(encoded, "&") {
-		return "", errors.New("a URL can have one ?prefix=, and no other parameter")
+		return "", errors.New("a URL must have no parameters other than a single ?prefix=")
 	}
 	text, err := url.PathUnescape(encoded)
 	if err != nil || !isText(text, nameBytesMax) {
-		return "", errors.New("?prefix= needs at most 512 bytes of percent-encoded UTF-8 without control characters")
+		return "", errors.New("?prefix= must be at most 512 bytes of percent-encoded UTF-8 without control characters")
 	}
 	return namePrefix(text), nil
 }
 
 func (p namePrefix) validateName(name string) error {
 	if bytesMax := nameBytesMax - len(p); name == "" || !isText(name, bytesMax) {
-		return fmt.Errorf("the name must be 1 to %d bytes of UTF-8 without control characters", bytesMax)
+		return fmt.Errorf("the name must be 1 to %d bytes of UTF-8 without control characters; it has %d bytes",
+			bytesMax, len(name))
 	}
 	return nil
 }

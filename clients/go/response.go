@@ -26,7 +26,7 @@ func (f *failure) Unwrap() error { return f.cause }
 
 var (
 	errNoResponse = errors.New("no response in time")
-	errMoved      = errors.New("another request has failed")
+	errMoved      = errors.New("the client has given up this connection, because another request to the server has failed")
 )
 
 // rawResponse may or may not be from Tenure.
@@ -48,10 +48,11 @@ func (r rawResponse) decode(response wire.Response) error {
 	if json.Unmarshal(r.body, &problem) == nil && problem.Type == wire.ProblemTypePrefix+problem.Code {
 		return errorOfProblem(&problem)
 	}
-	detail := fmt.Sprintf("a response with status %d is not from Tenure", r.status)
+	detail := fmt.Sprintf("a proxy or another service has responded in place of Tenure, with status %d", r.status)
 	if r.location != "" {
 		detail += ", Location: " + r.location
 	}
+	detail += "; check the URL, and that the server is running"
 	// A proxy can send any status after it has passed on the request.
 	return &failure{cause: &Error{Code: fmt.Sprint("http_", r.status), Detail: detail}, mayHaveEffect: true}
 }

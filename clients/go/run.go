@@ -13,7 +13,7 @@ import (
 )
 
 // errStartOver means that the session, the ID or the grant of a start has ended before its job could begin.
-var errStartOver = errors.New("the grant was over when it arrived")
+var errStartOver = errors.New("the job's lock was lost before the run could begin")
 
 // A run is one call of [Client.Once] at a server that stores jobs. It has a session of its own. The caller's goroutine
 // starts it, and then another one ends it.
@@ -106,7 +106,7 @@ func (r *run) awaitDecision(ctx context.Context) (*holding, error) {
 		case skip.Code != "held" || r.body.Continuation == "":
 			return h, err
 		case time.Until(r.waitEnd) <= 0:
-			r.warn("run skipped at the limit of WithStartWait: " + skip.Detail)
+			r.warn("run skipped, because the job was still locked after the time of WithStartWait: " + skip.Detail)
 			return nil, err
 		default:
 			sleep(ctx, min(max(skip.retryAfter, time.Until(next)), time.Until(r.waitEnd)))
@@ -149,7 +149,7 @@ func (r *run) adaptToOlderServer() {
 		r.waitEnd = time.Now().Add(r.job.wait)
 	}
 	if r.job.overdueAfter > 0 {
-		r.warn("WithOverdueAfter is ignored: it needs format version 9, so upgrade the servers")
+		r.warn("WithOverdueAfter is ignored below format version 9; upgrade the servers, and raise their --format-version")
 	}
 }
 
@@ -325,7 +325,8 @@ func (r *run) end() {
 		defer cancel()
 		if r.isOpen {
 			if err := r.finish(ctx, wire.RunEnd{Outcome: "not_begun"}); err != nil && !lacksJobs(err) {
-				c.log.warn(ctx, "tenure: start of the job not undone", "name", r.names[0], "error", err)
+				c.log.warn(ctx, "tenure: the job did not run, but the server may count a run; check with `tenure jobs`",
+					"name", r.names[0], "error", err)
 			}
 		}
 		_ = s.requestEnd(ctx) // Otherwise it expires.

@@ -14,7 +14,7 @@ import (
 const cancellationsMax = shortCallsMax / 2
 
 // errAbandoned ends a session in the client that still exists at the server.
-var errAbandoned = errors.New("the session is left to its TTL")
+var errAbandoned = errors.New("the client was closed without ending its session; its locks expire after the TTL")
 
 var errSessionUnknown = errors.New("the server does not know the session: " +
 	"it has lost its data, or one address leads to servers that do not share their data")

@@ -117,7 +117,7 @@ func readSettings(options []Option) (*settings, error) {
 	}
 	var err error
 	if s.addresses, s.prefix, err = parseURLs(s.urls); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("TENURE_URL or WithURL: %w", err)
 	}
 	if s.grace == nil {
 		grace := min(s.ttl/4, defaultGraceMax)
@@ -127,17 +127,18 @@ func readSettings(options []Option) (*settings, error) {
 		text := cmp.Or(variable("TENURE_CONNECT_TIMEOUT"), "10")
 		timeout, err := time.ParseDuration(number.ReplaceAllString(text, "${0}s"))
 		if err != nil {
-			return nil, errors.New("TENURE_CONNECT_TIMEOUT must be like 10, 500ms or 1m")
+			return nil, errors.New("TENURE_CONNECT_TIMEOUT must be a duration such as 10s, 500ms or 1m")
 		}
 		s.connectTimeout = &timeout
 	}
 	switch {
 	case *s.connectTimeout < 0:
-		return nil, errors.New("the connect timeout (TENURE_CONNECT_TIMEOUT) must not be negative")
+		return nil, fmt.Errorf("TENURE_CONNECT_TIMEOUT or WithConnectTimeout must not be negative, but is %v",
+			*s.connectTimeout)
 	case s.ttl < ttlMin:
-		return nil, errors.New("WithSessionTTL needs at least 100 ms")
+		return nil, fmt.Errorf("WithSessionTTL must be at least %v, but is %v", ttlMin, s.ttl)
 	case *s.grace < 0 || *s.grace > s.ttl/2:
-		return nil, errors.New("WithGrace needs 0 to half of the TTL, which WithSessionTTL sets")
+		return nil, fmt.Errorf("WithGrace must be from 0 to %v (half of WithSessionTTL), but is %v", s.ttl/2, *s.grace)
 	}
 	return s, nil
 }
@@ -163,7 +164,7 @@ func parseURL(text string) (*url.URL, namePrefix, error) {
 		return nil, "", errors.New("a URL must be http://HOST or https://HOST; unix: and databases are not supported")
 	}
 	if address.User != nil {
-		return nil, "", errors.New("a URL with a user is not supported")
+		return nil, "", errors.New("a URL must not contain a user or password; use TENURE_API_KEY or WithAPIKey")
 	}
 	address.Fragment = ""
 	prefix, err := parsePrefix(query)

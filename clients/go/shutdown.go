@@ -156,7 +156,8 @@ func (c *Client) abandon(ctx context.Context) {
 	slices.Sort(names)
 	var err error
 	if len(names) > 0 {
-		err = fmt.Errorf("%w: %q not unlocked, and left to the TTL", ctx.Err(), slices.Compact(slices.Clone(names)))
+		err = fmt.Errorf("%w: the locks %q were not unlocked in time, and stay held until the session expires",
+			ctx.Err(), slices.Compact(slices.Clone(names)))
 	} else if c.session != nil || len(c.runs) > 0 {
 		err = withCause(ctx.Err(), withCause(ErrUnknown, c.transport.explain(nil)))
 	}
@@ -164,7 +165,8 @@ func (c *Client) abandon(ctx context.Context) {
 	c.mu.Unlock()
 
 	if len(names) > 0 {
-		c.log.warnAndWait(ctx, "tenure: closed before all grants were unlocked", "names", names)
+		c.log.warnAndWait(ctx, "tenure: closed before all grants were unlocked; they stay held until the session expires",
+			"names", names)
 	}
 }
 

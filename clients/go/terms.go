@@ -2,6 +2,7 @@ package tenure
 
 import (
 	"errors"
+	"fmt"
 	"strings"
 	"time"
 	"unicode"
@@ -81,21 +82,24 @@ func (t *terms) validate() error {
 	}
 	switch {
 	case len(t.names) == 0 || len(t.names) > namesMax:
-		return errors.New("there must be 1 to 256 names")
+		return fmt.Errorf("LockAll must be given 1 to %d names, but got %d", namesMax, len(t.names))
 	case !isText(t.note, noteBytesMax):
-		return errors.New("WithNote needs at most 1,024 bytes of UTF-8 without control characters")
+		return fmt.Errorf("WithNote must be at most %d bytes of UTF-8 without control characters, but is %.40q (%d bytes)",
+			noteBytesMax, t.note, len(t.note))
 	case t.wait < 0:
-		return errors.New("WithWait needs a duration that is not negative")
+		return fmt.Errorf("WithWait must not be negative, but is %v", t.wait)
 	case t.atLeast < 0:
-		return errors.New("WithAtLeast needs a duration that is not negative")
+		return fmt.Errorf("WithAtLeast must not be negative, but is %v", t.atLeast)
 	case t.atMost <= 0:
-		return errors.New("WithAtMost needs a positive duration")
+		return fmt.Errorf("WithAtMost must be positive, but is %v", t.atMost)
 	case t.lockDelay < 0 || t.lockDelay > lockDelayMax:
-		return errors.New("WithLockDelay needs 0 to 60 s")
-	case t.permits < 1 || t.isSemaphore && t.isShared:
-		return errors.New("WithPermits needs at least 1, and excludes WithShared")
+		return fmt.Errorf("WithLockDelay must be from 0 to %v, but is %v", lockDelayMax, t.lockDelay)
+	case t.permits < 1:
+		return fmt.Errorf("WithPermits needs at least 1 permit, but got %d", t.permits)
+	case t.isSemaphore && t.isShared:
+		return errors.New("WithPermits cannot be used with WithShared; remove one of them")
 	case t.weight < 1 || t.weight > t.permits:
-		return errors.New("WithWeight needs 1 to the number of WithPermits")
+		return fmt.Errorf("WithWeight must be from 1 to %d (the size that WithPermits sets), but is %d", t.permits, t.weight)
 	}
 	return nil
 }

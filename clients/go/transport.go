@@ -210,10 +210,10 @@ func (t *transport) roundTrip(ctx context.Context, r *route, c call, key string)
 	defer response.Body.Close()
 	body, err := io.ReadAll(io.LimitReader(response.Body, responseBytesMax+1))
 	if err != nil {
-		return rawResponse{}, fmt.Errorf("a response with status %d is cut: %w", response.StatusCode, err)
+		return rawResponse{}, fmt.Errorf("the response with status %d is incomplete: %w", response.StatusCode, err)
 	}
 	if len(body) > responseBytesMax {
-		return rawResponse{}, fmt.Errorf("a response has more than %d bytes", responseBytesMax)
+		return rawResponse{}, fmt.Errorf("the response has more than %d bytes; check the server's URL", responseBytesMax)
 	}
 	return rawResponse{status: response.StatusCode, location: response.Header.Get("Location"), body: body}, nil
 }
@@ -260,7 +260,7 @@ func (t *transport) replaceRoute(from *route, index int) bool {
 // recordOutage logs only the first failure of an outage.
 func (t *transport) recordOutage(cause error) {
 	if t.outage.Swap(&cause) == nil {
-		t.log.warn(context.Background(), "tenure: request failed", "error", cause)
+		t.log.warn(context.Background(), "tenure: request failed; the client retries", "error", cause)
 	}
 }
 
@@ -272,7 +272,7 @@ func (t *transport) explain(last error) error {
 	if outage := t.outage.Load(); outage != nil {
 		return *outage
 	}
-	return fmt.Errorf("%s: %w", t.route.Load().address, errNoResponse)
+	return fmt.Errorf("%s: %w; check that the server is running and reachable", t.route.Load().address, errNoResponse)
 }
 
 func (t *transport) hasSeenTenure() bool { return t.respondedAt.Load() != nil }

@@ -64,7 +64,7 @@ func (s *Server) start(ctx context.Context, session *session, name string, field
 	} else if session.tickets[fields.RequestID] == nil {
 		session.waiting = s.enqueueRun(session, name, fields)
 	}
-	response := wire.Started{Started: new(bool), Message: name + " is not due, or held", Holders: s.describeHolders(name)}
+	response := wire.Started{Started: new(bool), Message: name + " is running, or not yet due", Holders: s.describeHolders(name)}
 	switch r := session.waiting; {
 	case r == nil:
 		response.Warning = s.describeFailure(name)

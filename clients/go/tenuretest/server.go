@@ -113,7 +113,7 @@ func (s *Server) AwaitWaiters(name string, count int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.await(context.Background(), eventDelayMax, func() bool { return len(s.waiters(name)) == count }) {
-		s.test.Errorf("tenuretest: %q has %d waiters, not %d", name, len(s.waiters(name)), count)
+		s.test.Errorf("tenuretest: timed out: the lock %q has %d waiters, want %d", name, len(s.waiters(name)), count)
 	}
 }
 
@@ -123,7 +123,7 @@ func (s *Server) notifyHolders(name string, notify func(*ticket, wire.GrantedLoc
 	defer s.mu.Unlock()
 	holders := s.holders(name)
 	if len(holders) == 0 {
-		s.test.Errorf("tenuretest: %q has no holder", name)
+		s.test.Errorf("tenuretest: cannot break or recall the lock %q, because nobody holds it", name)
 	}
 	for _, t := range holders {
 		notify(t, wire.GrantedLock{Name: name, Token: t.token})
@@ -132,7 +132,7 @@ func (s *Server) notifyHolders(name string, notify func(*ticket, wire.GrantedLoc
 		count := len(t.session.news)
 		isOver := func() bool { return t.session.newsRead >= count || t.isReleased || t.session.hasEnded || s.isDown }
 		if !s.await(context.Background(), eventDelayMax, isOver) {
-			s.test.Errorf("tenuretest: a holder of %q has not read the notice", name)
+			s.test.Errorf("tenuretest: timed out: a client that holds %q has not learned of the break or recall", name)
 		}
 	}
 }
