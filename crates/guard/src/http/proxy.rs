@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, HttpBody};
 use axum::http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Version, header};
+use futures::future::BoxFuture;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
@@ -225,13 +226,13 @@ pub async fn serve(
     let _ = timeout(drain_timeout, connections.wait()).await;
 }
 
-/// Serves HTTP/1.1 or HTTP/2 on one connection.
-async fn serve_client(
+/// Serves HTTP/1.1 or HTTP/2 on one connection. Boxed, so that it is compiled here, and not in each crate that awaits it.
+fn serve_client(
     stream: TcpStream,
     peer: SocketAddr,
     service: Router,
     stop: CancellationToken,
-) {
+) -> BoxFuture<'static, ()> {
     // This fails only on a closed connection, which serving it will report.
     let _ = stream.set_nodelay(true);
     let mut builder = auto::Builder::new(TokioExecutor::new());
@@ -243,11 +244,14 @@ async fn serve_client(
         request
     });
     let service = TowerToHyperService::new(service);
-    let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
-    tokio::select! {
-        // An error means that the peer disconnected or sent an invalid request, to which hyper has responded.
-        _ = connection.as_mut() => return,
-        () = stop.cancelled() => connection.as_mut().graceful_shutdown(),
-    }
-    let _ = connection.await;
+    Box::pin(async move {
+        let mut connection =
+            std::pin::pin!(builder.serve_connection(TokioIo::new(stream), service));
+        tokio::select! {
+            // An error means that the peer disconnected or sent an invalid request, to which hyper has responded.
+            _ = connection.as_mut() => return,
+            () = stop.cancelled() => connection.as_mut().graceful_shutdown(),
+        }
+        let _ = connection.await;
+    })
 }

@@ -30,10 +30,10 @@ impl<T> Future for Task<T> {
 /// Starts a task on this node.
 pub(crate) fn spawn<T: Send + 'static>(work: impl Future<Output = T> + Send + 'static) -> Task<T> {
     let (done, result) = oneshot::channel();
-    // The result may not be needed any more.
-    let work = work.map(|result| drop(done.send(result)));
+    // The result may not be needed any more. Boxed, so that tokio's code for a task is compiled only once.
+    let work = work.map(|result| drop(done.send(result))).boxed();
     match simulation() {
-        Some(simulation) => simulation.spawn(work.boxed()),
+        Some(simulation) => simulation.spawn(work),
         None => drop(tokio::spawn(work)),
     }
     Task(result)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use tenure_service::IncidentRecorder;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -27,7 +28,8 @@ pub(super) struct ObservedChanges {
     pub(super) incidents: Arc<IncidentRecorder>,
 }
 
-/// Starts all background tasks. They end when the set is dropped.
+/// Starts all background tasks. They end when the set is dropped. Each is boxed, so that tokio's code for a task is
+/// compiled only once.
 pub(super) fn spawn(
     app: &App,
     connections: &Arc<ConnectionTracker>,
@@ -35,17 +37,17 @@ pub(super) fn spawn(
     ObservedChanges { audit_events, incidents }: ObservedChanges,
 ) -> JoinSet<()> {
     let mut tasks = JoinSet::new();
-    tasks.spawn(sweep(app.clone(), connections.clone()));
-    tasks.spawn(refresh_keys(app.clone()));
-    tasks.spawn(report_limits(app.clone()));
-    tasks.spawn(job_monitor::run(app.clone()));
-    tasks.spawn(job_monitor::adopt_earlier_jobs(app.clone()));
-    tasks.spawn(job_monitor::forget_abandoned_jobs(app.clone()));
-    tasks.spawn(audit_log::log_events(audit_events));
+    tasks.spawn(sweep(app.clone(), connections.clone()).boxed());
+    tasks.spawn(refresh_keys(app.clone()).boxed());
+    tasks.spawn(report_limits(app.clone()).boxed());
+    tasks.spawn(job_monitor::run(app.clone()).boxed());
+    tasks.spawn(job_monitor::adopt_earlier_jobs(app.clone()).boxed());
+    tasks.spawn(job_monitor::forget_abandoned_jobs(app.clone()).boxed());
+    tasks.spawn(audit_log::log_events(audit_events).boxed());
     let service = app.service.clone();
-    tasks.spawn(async move { incidents.run(&service).await });
+    tasks.spawn(async move { incidents.run(&service).await }.boxed());
     if let Some(tls) = tls {
-        tasks.spawn(watch_certificates(tls));
+        tasks.spawn(watch_certificates(tls).boxed());
     }
     tasks
 }
@@ -54,7 +56,7 @@ pub(super) fn spawn(
 pub(super) fn track_sessions(app: &App, tasks: &mut JoinSet<()>) {
     app.opened_sessions.track();
     let app = app.clone();
-    tasks.spawn(async move { app.opened_sessions.remove_ended(&*app.backend).await });
+    tasks.spawn(async move { app.opened_sessions.remove_ended(&*app.backend).await }.boxed());
 }
 
 async fn sweep(app: App, connections: Arc<ConnectionTracker>) {
