@@ -171,8 +171,16 @@ export class Acquisition {
     if (failure?.rejection) return toError(failure.rejection);
     const cause = failure?.error ?? this.#backend.servers.causeOfTimeout;
     return this.#request?.needsCancellation
-      ? new OutcomeUnknownError("unknown", `the outcome of the acquire is unknown: ${cause.message}`, { cause })
-      : new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
+      ? new OutcomeUnknownError(
+          "unknown",
+          `no server has confirmed the request for the lock, so the client cancels it; try again later: ${cause.message}`,
+          { cause },
+        )
+      : new UnavailableError(
+          "unavailable",
+          `no Tenure server is available; check url (TENURE_URL), or try again later: ${cause.message}`,
+          { cause },
+        );
   }
 
   #isServedSince(time: number): boolean {

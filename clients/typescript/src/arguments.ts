@@ -3,6 +3,7 @@ import type { Grant } from "./grant.js";
 export const NAME_BYTES_MAX = 512;
 export const NOTE_BYTES_MAX = 1024;
 const NAMES_MAX = 256;
+const SHOWN_LENGTH_MAX = 60;
 
 /** One lock, or several that are acquired together. */
 export type Names = string | readonly string[];
@@ -75,22 +76,38 @@ export interface Claim extends Pick<LockOptions, "permits" | "lockDelay" | "note
 /** Throws a `TypeError` that names a wrong argument. */
 export function toClaim(name: Names, options: LockOptions, ownerPrefix: OwnerPrefix): Claim {
   const names = [...new Set([name].flat())] as Claim["names"];
-  demand(names.length >= 1 && names.length <= NAMES_MAX, `name must list 1 to ${NAMES_MAX} locks`);
+  demand(
+    names.length >= 1 && names.length <= NAMES_MAX,
+    `name must list 1 to ${NAMES_MAX} locks, but lists ${names.length}`,
+  );
   names.forEach(demandName);
-  demand(typeof options === "object" && options, "options must be an object");
+  demand(typeof options === "object" && options, "options must be an object such as { wait: 5000 }");
   const { wait = Infinity, atLeast = 0, atMost = Infinity, lockDelay, ...untimed } = options;
   const { signal, waitSignal, under: _, shared = false, permits, weight = 1, note, ...others } = untimed;
-  for (const option in others) throw new TypeError(`${option} is not an option`);
-  demand(wait === Infinity || isAtLeast(wait, 0), "wait must be a number of milliseconds");
-  demand(isAtLeast(atLeast, 0), "atLeast must be a number of milliseconds");
-  demand(atMost === Infinity || isAtLeast(atMost, 1), "atMost must be a positive number of milliseconds");
+  for (const option in others) throw new TypeError(`${option} is not an option of this method: correct or remove it`);
+  demandValue(wait === Infinity || isAtLeast(wait, 0), "wait must be 0 or more milliseconds", wait);
+  demandValue(isAtLeast(atLeast, 0), "atLeast must be 0 or more milliseconds", atLeast);
+  demandValue(atMost === Infinity || isAtLeast(atMost, 1), "atMost must be at least 1 millisecond", atMost);
   demandLockDelay(lockDelay ?? 0);
   demandSignal(signal, "signal");
   demandSignal(waitSignal, "waitSignal");
-  demand(typeof shared === "boolean" && !(shared && permits), "shared must be a boolean, and excludes permits");
-  demand(permits === undefined || (Number.isInteger(permits) && permits >= 1), "permits must be a positive integer");
-  demand(Number.isInteger(weight) && weight >= 1 && weight <= (permits ?? 1), "weight must be from 1 to permits");
-  demand(note === undefined || isText(note, NOTE_BYTES_MAX), "note must be at most 1024 bytes of text");
+  demandValue(typeof shared === "boolean", "shared must be a boolean", shared);
+  demand(!(shared && permits), "shared and permits must not be used together");
+  demandValue(
+    permits === undefined || (Number.isInteger(permits) && permits >= 1),
+    "permits must be a positive integer",
+    permits,
+  );
+  demandValue(
+    Number.isInteger(weight) && weight >= 1 && weight <= (permits ?? 1),
+    `weight must be an integer from 1 to permits (${permits ?? 1})`,
+    weight,
+  );
+  demandValue(
+    note === undefined || isText(note, NOTE_BYTES_MAX),
+    "note must be at most 1024 bytes of text without control characters",
+    note,
+  );
   return { names, ownerPrefix, wait, shared, permits, weight, atLeast, atMost, lockDelay, note };
 }
 
@@ -98,15 +115,19 @@ export function toClaim(name: Names, options: LockOptions, ownerPrefix: OwnerPre
 export function toJob(schedule: number | string, options: ScheduleOptions): Job {
   const { timeZone, retries = 0, hungAfter = 1, rerun = false, sessionTtl = 1000 } = options;
   const { overdueAfter = 1, startWait = Infinity } = options;
-  demand(Number.isInteger(retries) && retries >= 0, "retries must be an integer, and not negative");
-  demand(isAtLeast(hungAfter, 1), "hungAfter must be a positive number of milliseconds");
-  demand(isAtLeast(overdueAfter, 1), "overdueAfter must be a positive number of milliseconds");
-  demand(startWait === Infinity || isAtLeast(startWait, 0), "startWait must be a number of milliseconds");
-  demand(typeof rerun === "boolean", "rerun must be a boolean");
-  demand(isAtLeast(sessionTtl, 1000), "sessionTtl must be at least 1000 milliseconds");
+  demandValue(Number.isInteger(retries) && retries >= 0, "retries must be an integer from 0 to 10", retries);
+  demandValue(isAtLeast(hungAfter, 1), "hungAfter must be at least 1 millisecond", hungAfter);
+  demandValue(isAtLeast(overdueAfter, 1), "overdueAfter must be at least 1 millisecond", overdueAfter);
+  demandValue(startWait === Infinity || isAtLeast(startWait, 0), "startWait must be 0 or more milliseconds", startWait);
+  demandValue(typeof rerun === "boolean", "rerun must be a boolean", rerun);
+  demandValue(isAtLeast(sessionTtl, 1000), "sessionTtl must be at least 1000 milliseconds", sessionTtl);
   if (typeof schedule === "string") return { ...options, schedule };
-  demand(isAtLeast(schedule, 1), "every must be a positive number of milliseconds");
-  demand(timeZone === undefined, "timeZone needs a cron expression");
+  demandValue(
+    isAtLeast(schedule, 1),
+    "schedule must be a cron expression or at least 1 millisecond (60000 for every minute)",
+    schedule,
+  );
+  demand(timeZone === undefined, "timeZone must not be set with an interval: remove it, or pass a cron expression");
   return { ...options, every: schedule };
 }
 
@@ -116,24 +137,47 @@ export function dueAfterMs({ every = Infinity }: Job): number {
 }
 
 export function demandName(name: string): void {
-  demand(
-    isText(name, NAME_BYTES_MAX) && !/^\.{0,2}$/.test(name),
-    "name must be 1 to 512 bytes of text, and not . or ..",
+  demand(name !== "." && name !== "..", 'name must not be "." or ".."');
+  demandValue(
+    name !== "" && isText(name, NAME_BYTES_MAX),
+    "name must be 1 to 512 bytes of text without control characters",
+    name,
   );
 }
 
 export function demandLockDelay(lockDelay: number): void {
-  demand(isAtLeast(lockDelay, 0) && lockDelay <= 60_000, "lockDelay must be from 0 to 60000 milliseconds");
+  demandValue(
+    isAtLeast(lockDelay, 0) && lockDelay <= 60_000,
+    "lockDelay must be from 0 to 60000 milliseconds",
+    lockDelay,
+  );
 }
 
 /** Without `instanceof`, because test runners have signals of another class. */
 export function demandSignal(signal: AbortSignal | undefined, option: string): void {
-  demand(signal === undefined || typeof signal?.addEventListener === "function", `${option} must be an AbortSignal`);
+  demand(
+    signal === undefined || typeof signal?.addEventListener === "function",
+    `${option} must be an AbortSignal, such as controller.signal`,
+  );
 }
 
 /** Throws a `TypeError` unless the condition holds. */
 export function demand(condition: unknown, message: string): asserts condition {
   if (!condition) throw new TypeError(message);
+}
+
+/** Like `demand`, but adds the value to the message. It must be no secret. */
+export function demandValue(condition: boolean, rule: string, value: unknown): asserts condition {
+  if (!condition) throw new TypeError(`${rule}, but is ${describeValue(value)}`);
+}
+
+/** Of an object only the type, because it can hold secrets. */
+function describeValue(value: unknown): string {
+  if (value === Infinity) return "not finite";
+  if (value === null || ["undefined", "number", "boolean"].includes(typeof value)) return String(value);
+  if (typeof value !== "string") return `of type ${typeof value}`;
+  const start = `the string ${JSON.stringify(value.slice(0, SHOWN_LENGTH_MAX))}`;
+  return value.length > SHOWN_LENGTH_MAX ? `${start}... (${Buffer.byteLength(value)} bytes)` : start;
 }
 
 export function isAtLeast(number: number, min: number): boolean {

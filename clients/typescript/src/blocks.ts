@@ -14,8 +14,14 @@ const frameNames = new WeakMap<Holding, string>();
 let blocks = 0;
 
 export function demandBlock(block: unknown): void {
-  demand(typeof block === "function", "block must be a function");
-  demand(!types.isGeneratorFunction(block), "block must not be a generator, which would run after the release");
+  demand(
+    typeof block === "function",
+    "block must be a function that does the work under the lock, such as async () => {}",
+  );
+  demand(
+    !types.isGeneratorFunction(block),
+    "block must not be a generator, which would run after the lock is released: call lock() inside the generator",
+  );
 }
 
 /** The grants of the running blocks that have started the caller, the innermost last. */
@@ -56,7 +62,7 @@ export async function runBlock<T>(holding: Holding, block: Block<T>, signal: Abo
     const value = await inForeground(enclosing.run([...holding.outers, holding], nameFrame(holding, block)));
     if (types.isGeneratorObject(value)) {
       holding.issuer.settings.warn(
-        `the block of ${holding.name} has returned a generator, which runs without the lock`,
+        `the function under the lock ${holding.name} has returned a generator, which will run without the lock: call lock() inside the generator`,
       );
     }
     await release();

@@ -2,6 +2,7 @@ import {
   demand,
   demandName,
   demandSignal,
+  demandValue,
   isAtLeast,
   type LockOptions,
   type Names,
@@ -163,7 +164,7 @@ export class Tenure implements AsyncDisposable {
    */
   async close(options?: CloseOptions): Promise<void> {
     const { timeout = 10_000, signal } = options ?? {};
-    demand(timeout === Infinity || isAtLeast(timeout, 0), "timeout must be a number of milliseconds");
+    demandValue(timeout === Infinity || isAtLeast(timeout, 0), "timeout must be 0 or more milliseconds", timeout);
     demandSignal(signal, "signal");
     await this.#work.close(timeout, signal);
   }
@@ -177,7 +178,7 @@ export class Tenure implements AsyncDisposable {
 function sortArguments<T>(first: BlockOrOptions<T>, second: BlockOrOptions<T>): [Block<T>, LockOptions] {
   const [block, options = {}] = typeof first === "function" ? [first, second] : [second, first];
   demandBlock(block);
-  demand(typeof options === "object" && options, "options must be an object");
+  demand(typeof options === "object" && options, "options must be an object such as { signal }");
   return [block as Block<T>, options];
 }
 

@@ -57,7 +57,7 @@ export function readKey(path: string): string {
     .trim()
     .split(/[\r\n]/)[0]
     ?.trim();
-  demand(key, "TENURE_API_KEY_FILE: the file is empty");
+  demand(key, "TENURE_API_KEY_FILE: the file must contain an API key, but is empty");
   demand(/^[ -~]*$/.test(key), "TENURE_API_KEY_FILE: the key must be printable ASCII");
   return key;
 }
@@ -67,13 +67,18 @@ export function readTls(options: ConnectionOptions, files: TlsFiles): Connection
   for (const option of ["ca", "cert", "key"] as const) {
     if (files[option]) tls[option] = readFile(`TENURE_${option.toUpperCase()}`, files[option]);
   }
-  demand(typeof tls.ca !== "string" || isWholePem(tls.ca), "tls.ca (TENURE_CA) has no certificate in PEM");
-  demand(tls.cert !== "" || !files.cert, "TENURE_CERT: the file is empty");
+  demand(
+    typeof tls.ca !== "string" || isWholePem(tls.ca),
+    "tls.ca (TENURE_CA) must contain a complete certificate in PEM format",
+  );
+  demand(tls.cert !== "" || !files.cert, "TENURE_CERT: the file must contain a certificate, but is empty");
   demand(!tls.cert === !tls.key, "tls.cert and tls.key (TENURE_CERT, TENURE_KEY) must be set together");
   try {
     if (tls.cert || tls.pfx) createSecureContext({ ...tls, ca: [] });
   } catch (cause) {
-    throw new TypeError(`tls (TENURE_CERT, TENURE_KEY) is invalid: ${cause}`, { cause });
+    throw new TypeError(`the client certificate or key in tls (TENURE_CERT, TENURE_KEY) is invalid: ${cause}`, {
+      cause,
+    });
   }
   return tls;
 }
@@ -89,7 +94,7 @@ function readFile(variable: string, path: string): string {
     return readFileSync(path, "utf8");
   } catch (error) {
     // Without the path, which can be a key in the wrong variable.
-    throw new TypeError(`${variable}: cannot read the file: ${(error as NodeJS.ErrnoException).code}`);
+    throw new TypeError(`${variable} must be the path of a readable file: ${(error as NodeJS.ErrnoException).code}`);
   }
 }
 

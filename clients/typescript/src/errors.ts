@@ -37,7 +37,7 @@ export class DeadlockError extends TenureError {
   override readonly name: string = "DeadlockError";
 
   constructor(readonly cycle: readonly CycleMember[]) {
-    super("deadlock", `deadlock: ${cycle.map(describeMember).join(", ")}`);
+    super("deadlock", `deadlock: ${cycle.map(describeMember).join(", ")}; release the outer lock, and try again`);
   }
 }
 
@@ -73,13 +73,25 @@ export class StopRequestedError extends LockLostError {
 
   constructor(name: string, request: Problem & { within?: number }) {
     super(name, request);
-    this.message = `the work under ${name} must stop: ${describeReason(request)}`;
+    this.message = `the work under the lock ${name} must stop: ${describeReason(request)}`;
     this.within = request.within;
   }
 }
 
+const EXPLANATIONS = new Map<string | undefined, string>([
+  ["at_most", "it was held for longer than atMost; shorten the work, or raise atMost"],
+  ["broken", "an operator has taken it away; stop the work"],
+  ["closed", "close() was called on the client"],
+  ["expired", "it was not renewed or resumed in time; stop the work"],
+  ["handed_over", "it has passed to another holder; a result of handOver() can be resumed only once"],
+  ["session_ended", "the server has ended the session of this client; stop the work"],
+  ["unknown", "the server has no record of this holder; stop the work"],
+  ["unreachable", "the client could not renew it in time; stop the work"],
+]);
+
 function describeReason({ reason, by, why }: Problem): string {
-  return by ? `${reason} (${by}: ${why})` : `${reason}`;
+  const explanation = by ? `${by}: ${why}` : EXPLANATIONS.get(reason);
+  return explanation ? `${reason} (${explanation})` : `${reason}`;
 }
 
 /** No server has executed the request. `cause` is the last failure. */

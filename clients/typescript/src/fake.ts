@@ -31,7 +31,7 @@ export class FakeTenure extends Tenure {
 
   #holdingsOf(name: string): Holding[] {
     const holdings = this.#memory.holdingsOf(name);
-    demand(holdings.length > 0, `the lock ${name} is not held`);
+    demand(holdings.length > 0, `the lock ${name} is not held: acquire it before you call lose() or recall()`);
     return holdings;
   }
 }

@@ -1,4 +1,4 @@
-import { demand, demandSignal, isAtLeast } from "./arguments.js";
+import { demand, demandSignal, demandValue, isAtLeast } from "./arguments.js";
 import { LockLostError } from "./errors.js";
 import type { Holding } from "./holding.js";
 import type { LockToken } from "./wire.js";
@@ -42,7 +42,10 @@ export interface Grant extends AsyncDisposable {
 }
 
 const dropped = new FinalizationRegistry<Holding>(({ isReleased, name, issuer }) => {
-  if (!isReleased) issuer.settings.warn(`the grant of ${name} was dropped without a release; only atMost can free it`);
+  if (!isReleased)
+    issuer.settings.warn(
+      `the grant of ${name} was dropped without release(), so the lock can stay held while this process runs: call release(), or use withLock()`,
+    );
 });
 
 /** @internal What a caller gets of a holding. Its logs show no lease. */
@@ -64,7 +67,7 @@ export class PublicGrant implements Grant {
   }
 
   static holdingOf(grant: Grant): Holding {
-    demand(grant instanceof PublicGrant, "under must be a grant or null");
+    demand(grant instanceof PublicGrant, "under must be a grant, such as the result of lock(), or null");
     return grant.#holding;
   }
 
@@ -90,7 +93,7 @@ export class PublicGrant implements Grant {
   }
 
   async handOver({ goodFor = 60_000 } = {}): Promise<string> {
-    demand(isAtLeast(goodFor, 100), "goodFor must be at least 100 milliseconds");
+    demandValue(isAtLeast(goodFor, 100), "goodFor must be at least 100 milliseconds", goodFor);
     const { lease, locks } = await this.#holding.handOver(goodFor);
     // The clients for Python and Rust read and write the same text.
     return JSON.stringify({ name: this.name, tokens: byName(locks), lease });
@@ -119,7 +122,7 @@ export function parseHandle(handle: string): { names: string[]; lease: string } 
   } catch {
     // The error of the parser could show the lease.
   }
-  throw new TypeError("handle must be the result of handOver");
+  throw new TypeError("handle must be the unchanged string that handOver() has returned");
 }
 
 /** @internal A grant without a block, which is reported if its caller drops it. */

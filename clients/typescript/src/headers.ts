@@ -35,7 +35,10 @@ export class ExtraHeaders {
       this.last = checkHeaders(await source());
       this.#isFailing = false;
     } catch (error) {
-      if (!this.#isFailing) this.#warn(`the function for headers has failed: ${(error as Error | null)?.message}`);
+      if (!this.#isFailing)
+        this.#warn(
+          `the function in the option headers has failed, so its last result is used, if any: ${(error as Error | null)?.message}`,
+        );
       this.#isFailing = true;
     }
   }
@@ -56,7 +59,7 @@ export function checkHeaders(headers: HeaderValues): HeaderValues {
   for (const [name, value] of entries) {
     const isValid = /^[\w!#$%&'*+.^`|~-]+$/.test(name) && /^[\t -~]*$/.test(value);
     demand(isValid, "headers (TENURE_HEADERS) must be `Name: value` in ASCII");
-    demand(!OWN_HEADER.test(name), `headers (TENURE_HEADERS): the client sets ${name} itself`);
+    demand(!OWN_HEADER.test(name), `headers (TENURE_HEADERS): the client sets ${name} itself, so remove that header`);
   }
   return Object.fromEntries(entries);
 }

@@ -168,8 +168,10 @@ export class Holding {
     if (loss) throw loss;
     const result = await within(Infinity, freed, signal);
     if (!result) {
-      const ofRun = this.#runEnd ? ", nor the outcome of its run recorded" : "";
-      throw new OutcomeUnknownError("unknown", `${this.name} may not be released${ofRun}`);
+      const message = this.#runEnd
+        ? `no server has confirmed the end of the job ${this.name}: its lock may still be held, and its outcome may be missing`
+        : `${this.name} may not be released`;
+      throw new OutcomeUnknownError("unknown", message);
     }
     if (result.rejection) throw this.#explain(result.rejection);
   }
@@ -182,7 +184,11 @@ export class Holding {
     // After a success, the server ignores the old lease.
     void this.#free();
     this.#finish();
-    if (!reply) throw new OutcomeUnknownError("unknown", `${this.name} may be held until goodFor is over`);
+    if (!reply)
+      throw new OutcomeUnknownError(
+        "unknown",
+        `no server has confirmed handOver() of the lock ${this.name}: stop the work; the lock can stay held for goodFor (${ttlMs} ms)`,
+      );
     if (reply.kind === "rejected") throw this.#explain(reply.rejection);
     return { lease: reply.body.lease, locks: this.#locksOf(reply.body) };
   }
@@ -226,7 +232,10 @@ export class Holding {
   }
 
   #releasedError(): Error {
-    return new TenureError("released", `the lock ${this.name} was released`);
+    return new TenureError(
+      "released",
+      `the lock ${this.name} was released: work that needs it must end before the release`,
+    );
   }
 }
 

@@ -134,7 +134,7 @@ export class JobRun implements Issuer {
     this.#waitUntil = now() + startWait;
     if (!overdueAfter) return;
     this.settings.warn(
-      `overdueAfter of ${this.#claim.names[0]} is ignored: upgrade the servers, and raise them to format version 9`,
+      `overdueAfter of the job ${this.#claim.names[0]} is ignored: upgrade the servers, and raise them to format version 9`,
     );
   }
 
@@ -189,7 +189,7 @@ export class JobRun implements Issuer {
     if (typeof retry_after === "number") {
       const leftMs = this.#waitUntil - now();
       if (leftMs > 0) return Math.min(retry_after * 1000, leftMs);
-      this.#warnWithoutPrefix(`a run is skipped at the limit of startWait: ${message}`);
+      this.#warnWithoutPrefix(`a run of a job is skipped, because it could not begin within startWait: ${message}`);
     }
     throw toError({ status: 409, code: "held" });
   }
@@ -233,7 +233,7 @@ export class JobRun implements Issuer {
     if (isOnlyInterval) return;
     throw new RequestError(
       "not_supported",
-      "a schedule, retries, hungAfter and rerun need jobs: upgrade the servers, and raise them to format version 6",
+      "the server does not support once() with a cron expression, retries, hungAfter or rerun: upgrade the servers, and raise them to format version 6",
     );
   }
 
@@ -256,15 +256,25 @@ export class JobRun implements Issuer {
     if (failure?.rejection) return toError(failure.rejection);
     const cause = failure?.error ?? this.#backend.servers.causeOfTimeout;
     return this.#pending
-      ? new OutcomeUnknownError("unknown", `the outcome of the start is unknown: ${cause.message}`, { cause })
-      : new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
+      ? new OutcomeUnknownError(
+          "unknown",
+          `no server has confirmed the start of the job, so this call has not run it; try again later: ${cause.message}`,
+          { cause },
+        )
+      : new UnavailableError(
+          "unavailable",
+          `no Tenure server is available; check url (TENURE_URL), or try again later: ${cause.message}`,
+          { cause },
+        );
   }
 
   async #finish({ name, target, runEnd }: Holding): Promise<Reply<unknown> | undefined> {
     if (!this.#pending || !runEnd) return undefined;
     const reply = await this.#session.deliver(calls.finishJob(this.#pending, runEnd));
     if (reply?.kind !== "done" || !reply.body.recorded) {
-      this.settings.warn(`the run of ${name} may not be recorded as ${runEnd.outcome}`);
+      this.settings.warn(
+        `the run of the job ${name} may not be recorded as ${runEnd.outcome}, because no server has confirmed that: check with "tenure jobs"`,
+      );
     }
     // The rejection of a renewal tells how the lock was lost.
     const last =
@@ -279,7 +289,9 @@ export class JobRun implements Issuer {
     const reply = await this.#session.deliver(calls.finishJob(id, { outcome: "not_begun" }));
     this.#pending = undefined;
     if (reply?.kind === "done" && reply.body.recorded) return;
-    this.settings.warn(`a start of ${this.#claim.names[0]} may count as a run, although its work has not begun`);
+    this.settings.warn(
+      `an interrupted start of the job ${this.#claim.names[0]} may count as a run, although its work has not begun: to run it anyway, pass rerun: true`,
+    );
   }
 
   /** Goes on in the background if the server is slow. */

@@ -75,7 +75,11 @@ export class MemoryBackend implements Backend, Issuer {
   async #enqueue(claim: Claim, signal: Signal): Promise<Holding> {
     const mismatch = claim.names.find((name) => this.#claimsOf(name).some(({ permits }) => permits !== claim.permits));
     if (mismatch && !claim.job)
-      throw toError({ status: 409, code: "capacity_mismatch", detail: `${mismatch} is in use with another size` });
+      throw toError({
+        status: 409,
+        code: "capacity_mismatch",
+        detail: `${mismatch} is in use with another value of permits: all callers must pass the same`,
+      });
     const mailbox = new Mailbox<Holding>();
     this.#waiters.set(claim, mailbox);
     this.#serve();
@@ -107,7 +111,9 @@ export class MemoryBackend implements Backend, Issuer {
     const hasRoom = this.#claimsOf(name).length === 0 && this.#hasRoom(name, claim);
     const mayWait = isDue && job.schedule && job.startWait && !last?.holding.isValid && !this.#waitingJobs.has(name);
     if (!mayRun && hasRoom && outcome !== "finished")
-      this.settings.warn(`${name} is skipped, and the outcome of its last run is: ${outcome}`);
+      this.settings.warn(
+        `the job ${name} is skipped, because it has already run in this period (outcome: ${outcome}): to repeat it, pass retries or rerun`,
+      );
     if (!mayRun || !(hasRoom || mayWait)) throw toError({ status: 409, code: "held" });
     const holding = hasRoom ? this.#grant(claim) : await this.#enqueueJob(claim, job, signal);
     this.#waitingJobs.delete(name);
@@ -127,7 +133,8 @@ export class MemoryBackend implements Backend, Issuer {
       return await this.#enqueue({ ...claim, wait: startWait }, signal);
     } catch (error) {
       this.#waitingJobs.delete(name);
-      if (!signal.aborted) this.settings.warn(`${name} is skipped: its lock was held until the end of the wait`);
+      if (!signal.aborted)
+        this.settings.warn(`the job ${name} is skipped: its lock was still held after startWait (${startWait} ms)`);
       throw error;
     }
   }

@@ -82,7 +82,12 @@ export function explainWrongSettings(
 ): (() => Error) | undefined {
   if (repliedAt !== undefined || failures < FIRST_ROUNDS_MAX * access.addresses.length) return undefined;
   if (isUntrusted)
-    return () => new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
+    return () =>
+      new UnavailableError(
+        "unavailable",
+        `the server's certificate is not trusted; check tls.ca (TENURE_CA) and the host in url (TENURE_URL): ${cause.message}`,
+        { cause },
+      );
   if (status < 300 || status >= 500 || status === 408 || status === 429) return undefined;
-  return () => new RequestError(`http_${status}`, cause.message);
+  return () => new RequestError(`http_${status}`, `${cause.message}; check url (TENURE_URL) and any proxy`);
 }

@@ -13,8 +13,11 @@ export function chooseProxy(url: URL, given: string | undefined, environment: No
   const usesVariables = environment.NODE_USE_ENV_PROXY === "1" && !isExempt(url, variable("no_proxy") ?? "");
   const proxy = given ?? (usesVariables ? variable(url.protocol.replace(":", "_proxy")) : undefined);
   if (!proxy) return undefined;
-  demand(URL.canParse(proxy) && /^http:/i.test(proxy), "proxy (TENURE_PROXY) must be like http://host:3128");
-  demand(!process.versions.bun, "proxy (TENURE_PROXY) is not supported in Bun");
+  demand(
+    URL.canParse(proxy) && /^http:/i.test(proxy),
+    "proxy (TENURE_PROXY) must be an http: URL such as http://host:3128",
+  );
+  demand(!process.versions.bun, "proxy (TENURE_PROXY) is not supported in Bun: unset it, or use Node");
   return proxy;
 }
 
@@ -58,7 +61,7 @@ export class TunnelAgent extends https.Agent {
     request.on("connect", ({ statusCode }, socket) => {
       if (statusCode === 200) return done?.(null, tls.connect({ ...options, socket: socket.setTimeout(0) }));
       socket.destroy();
-      fail(new Error(`status ${statusCode} from the proxy`));
+      fail(new Error(`the proxy has refused the connection to the server with status ${statusCode}`));
     });
     request.end();
   }

@@ -37,7 +37,11 @@ export class RemoteBackend implements Backend {
   resume(claim: Claim, lease: string, signal: OwnSignal): Promise<Holding> {
     const [name] = claim.names;
     const giveUp = (cause: Error) =>
-      new OutcomeUnknownError("unknown", `${name} may be lost: ${cause.message}`, { cause });
+      new OutcomeUnknownError(
+        "unknown",
+        `no server has confirmed resume() of the lock ${name}; treat the lock as lost: ${cause.message}`,
+        { cause },
+      );
     return this.#limit(signal, giveUp, async () => {
       for (let round = 0; ; round++) {
         const session = await this.opener.open({ signal, isCampaign: false });
@@ -50,7 +54,11 @@ export class RemoteBackend implements Backend {
 
   async view(name: string, signal: OwnSignal): Promise<View> {
     const giveUp = (cause: Error) =>
-      new UnavailableError("unavailable", `no server is available: ${cause.message}`, { cause });
+      new UnavailableError(
+        "unavailable",
+        `no Tenure server is available; check url (TENURE_URL), or try again later: ${cause.message}`,
+        { cause },
+      );
     const call = calls.view(this.settings.prefix.add(name));
     const reply = await this.#limit(signal, giveUp, () => this.#repeat(call, signal));
     if (reply.kind === "rejected") throw toError(reply.rejection);

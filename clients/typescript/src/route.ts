@@ -47,9 +47,14 @@ export class Route {
       request.on("error", reject);
       request.end(body && JSON.stringify(body));
       cancels = [
-        after(holdMs + RESPONSE_MAX_MS, () => fail("no response in time")),
+        after(holdMs + RESPONSE_MAX_MS, () =>
+          fail(`the server has not responded within ${holdMs + RESPONSE_MAX_MS} ms`),
+        ),
         onAbort(signal, () => fail("the request was cancelled", 0)),
-        onAbort(holdMs > 0 ? this.#left.signal : undefined, call.onMove ?? (() => fail("the client has moved", 0))),
+        onAbort(
+          holdMs > 0 ? this.#left.signal : undefined,
+          call.onMove ?? (() => fail("the client has closed the connection", 0)),
+        ),
       ];
     }).catch((error) => toFailure(error, request));
     for (const cancel of cancels) cancel();
@@ -94,9 +99,12 @@ function readResponse(response: http.IncomingMessage): Promise<HttpResponse> {
     response.setEncoding("utf8");
     response.on("data", (chunk) => {
       text += chunk;
-      if (text.length > RESPONSE_LENGTH_MAX) reject(new Error(`status ${status} with a body of more than 64 MiB`));
+      if (text.length > RESPONSE_LENGTH_MAX)
+        reject(new Error(`the response (status ${status}) is larger than the limit of 64 MiB`));
     });
-    response.on("error", () => reject(new Error(`status ${status} with an incomplete body`)));
+    response.on("error", () =>
+      reject(new Error(`the connection has ended in the middle of a response (status ${status})`)),
+    );
     response.on("end", () => resolve({ kind: "response", status, location: headers.location, text }));
   });
 }

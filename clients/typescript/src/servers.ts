@@ -20,7 +20,7 @@ const SAME_WARNING_INTERVAL_MS = 60_000;
 /** How long an unknown session explains why calls fail: longer than their pauses. */
 const UNKNOWN_SESSION_AGE_MAX_MS = 5000;
 const UNKNOWN_SESSION =
-  "the server does not know the session: it has lost its data, or the address leads to servers that do not share their data";
+  "the server does not know this client's session: it has lost its data, or url (TENURE_URL) leads to servers that do not share their data";
 
 /** Sends requests to the current address, and moves to the next after a failure. */
 export class Servers {
@@ -60,7 +60,7 @@ export class Servers {
   /** The likely reason why a call has reached its limit without a result. */
   get causeOfTimeout(): Error {
     const isSessionUnknown = now() < this.#unknownSessionAt + UNKNOWN_SESSION_AGE_MAX_MS;
-    return this.outage ?? new Error(isSessionUnknown ? UNKNOWN_SESSION : "no response in time");
+    return this.outage ?? new Error(isSessionUnknown ? UNKNOWN_SESSION : "the server has not responded in time");
   }
 
   noteUnknownSession(): void {
@@ -72,7 +72,11 @@ export class Servers {
   async send<T>(call: Call<T>, signal?: Signal): Promise<Outcome<T>> {
     const extra = await this.#headers.read();
     if (!extra)
-      return { kind: "failed", error: new Error("the function for headers has failed"), mayBeExecuted: false };
+      return {
+        kind: "failed",
+        error: new Error("the function in the option headers has failed or is too slow"),
+        mayBeExecuted: false,
+      };
     const { moves } = this;
     const { key } = this.#credentials.secrets;
     const headers = { ...HEADERS, ...extra, ...call.headers, ...(key && { authorization: `Bearer ${key}` }) };
@@ -116,7 +120,7 @@ export class Servers {
     this.#credentials.reloadTls();
     const urls = this.#access.addresses.map(({ url }) => url);
     if (moves === this.#movesAtReply + urls.length) {
-      this.#warnOfOutage(`no response from ${urls.join(", ")}: ${cause.message}`);
+      this.#warnOfOutage(`requests to ${urls.join(", ")} fail, and the client keeps trying: ${cause.message}`);
     }
   }
 

@@ -268,7 +268,10 @@ export class Session implements Issuer {
   ): Promise<void> {
     const mark = outcome === "failed" ? outcome : `stopped, ${detail}`;
     const reply = await this.deliver(calls.renew(target, `${mark}: ${note}`));
-    if (reply?.kind !== "done") this.settings.warn(`the run of ${name} may not be recorded as ${outcome}`);
+    if (reply?.kind !== "done")
+      this.settings.warn(
+        `the run of the job ${name} may not be recorded as ${outcome}, because no server has confirmed that`,
+      );
   }
 
   #stop(ending: Problem): void {
@@ -303,7 +306,7 @@ export class Session implements Issuer {
     const cause =
       this.#failure ??
       this.servers.outage ??
-      new Error("no keep-alive in time; the process may have been paused or blocked");
+      new Error("no keep-alive has succeeded; the process may have been paused or blocked");
     for (const holding of this.#holdings.keys()) holding.lose({ reason: "unreachable" }, cause);
     return false;
   }

@@ -3,7 +3,7 @@ import type { Agent } from "node:http";
 import { homedir, hostname } from "node:os";
 import { basename } from "node:path";
 import type { ConnectionOptions } from "node:tls";
-import { demand, demandLockDelay, isAtLeast, isText, NAME_BYTES_MAX } from "./arguments.js";
+import { demand, demandLockDelay, demandValue, isAtLeast, isText, NAME_BYTES_MAX } from "./arguments.js";
 import { readKey, readTls, type Secrets } from "./credentials.js";
 import { checkHeaders, type HeaderFunction, type HeaderValues, parseHeaders } from "./headers.js";
 import { Prefix } from "./prefix.js";
@@ -83,18 +83,22 @@ const AGENT_SOCKETS_MIN = 32;
 export function readSettings(options: ClientOptions, environment: NodeJS.ProcessEnv): Settings {
   const variable: Variables = (name) => environment[`TENURE_${name}`]?.trim() || undefined;
   demand(typeof options === "object" && options, "options must be an object such as { url }");
-  const { sessionTtl = 15_000, connectTimeout = parseMs(variable("CONNECT_TIMEOUT") ?? "10") } = options;
+  const { sessionTtl = 15_000, connectTimeout = parseConnectTimeout(variable("CONNECT_TIMEOUT") ?? "10") } = options;
   const { agent, tls = {}, grace = Math.min(sessionTtl / 4, 5000), lockDelay = 0 } = options;
   const { renewInThread = !agent && Object.entries(tls).every(isTransferable) } = options;
-  demand(isAtLeast(sessionTtl, 1000), "sessionTtl must be at least 1000 milliseconds");
-  demand(isAtLeast(connectTimeout, 0), "connectTimeout must be milliseconds; TENURE_CONNECT_TIMEOUT is like 10 or 30s");
-  demand(isAtLeast(grace, 0) && grace <= sessionTtl / 2, "grace must be from 0 to half of sessionTtl");
-  demand(typeof renewInThread === "boolean", "renewInThread must be a boolean");
+  demandValue(isAtLeast(sessionTtl, 1000), "sessionTtl must be at least 1000 milliseconds", sessionTtl);
+  demandValue(isAtLeast(connectTimeout, 0), "connectTimeout must be 0 or more milliseconds", connectTimeout);
+  demandValue(
+    isAtLeast(grace, 0) && grace <= sessionTtl / 2,
+    `grace must be from 0 to ${sessionTtl / 2} milliseconds (half of sessionTtl)`,
+    grace,
+  );
+  demandValue(typeof renewInThread === "boolean", "renewInThread must be a boolean", renewInThread);
   demandLockDelay(lockDelay);
   const sockets = Math.min(agent?.maxSockets ?? Infinity, agent?.maxTotalSockets ?? Infinity);
   demand(
     !agent || (typeof agent === "object" && sockets >= AGENT_SOCKETS_MIN),
-    `agent must be an http.Agent that allows ${AGENT_SOCKETS_MIN} sockets`,
+    `agent must be an http.Agent that allows at least ${AGENT_SOCKETS_MIN} sockets (maxSockets, maxTotalSockets)`,
   );
 
   const { urls, prefix } = parseUrls(`${options.url || (variable("URL") ?? "http://127.0.0.1:7420")}`);
@@ -140,22 +144,39 @@ function parseUrls(list: string): { urls: URL[]; prefix: Prefix } {
 /** Without `URLSearchParams`, which takes `+` for a space and accepts a wrong encoding. */
 function parsePrefix(query: string): string {
   const [parameter = "prefix=", other] = query.split("&").filter(Boolean);
-  demand(parameter.startsWith("prefix=") && !other, "url (TENURE_URL): the only parameter is one prefix");
+  demand(
+    parameter.startsWith("prefix=") && !other,
+    "url (TENURE_URL): prefix must be the only parameter and appear once, as in ?prefix=staging/",
+  );
   try {
     const prefix = decodeURIComponent(parameter.slice("prefix=".length));
     if (isText(prefix, NAME_BYTES_MAX)) return prefix;
   } catch {
     // It is wrongly encoded.
   }
-  throw new TypeError("url (TENURE_URL): the prefix must be at most 512 bytes of percent-encoded text");
+  throw new TypeError(
+    "url (TENURE_URL): the prefix must be at most 512 bytes of percent-encoded text without control characters",
+  );
 }
 
 function parseUrl(text: string): URL {
-  demand(URL.canParse(text), "url (TENURE_URL) must list addresses such as http://host:7420");
+  demand(URL.canParse(text), "url (TENURE_URL) must be a URL such as http://host:7420, or several separated by commas");
   const url = new URL(text);
-  demand(/^https?:$/.test(url.protocol), `url (TENURE_URL): ${url.protocol} is not supported, only http: and https:`);
-  demand(!url.username && !url.password, "url (TENURE_URL): a user or password is not supported, use an API key");
+  demand(
+    /^https?:$/.test(url.protocol),
+    `url (TENURE_URL) must begin with http:// or https://; ${url.protocol} is not supported`,
+  );
+  demand(
+    !url.username && !url.password,
+    "url (TENURE_URL) must not contain a user or password: use apiKey (TENURE_API_KEY)",
+  );
   return url;
+}
+
+function parseConnectTimeout(text: string): number {
+  const timeoutMs = parseMs(text);
+  demandValue(isAtLeast(timeoutMs, 0), "TENURE_CONNECT_TIMEOUT must be a duration such as 30s or 500ms", text);
+  return timeoutMs;
 }
 
 /** Seconds, or parts with units such as `1m30s`. Anything else is `NaN`. */

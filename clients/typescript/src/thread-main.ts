@@ -67,7 +67,10 @@ async function release(task: Release, failures: number): Promise<void> {
 function warnOfBlockedLoop(): void {
   try {
     // The logger and `console` need the event loop.
-    writeSync(2, "tenure: the event loop has been blocked for a minute, and its locks are still renewed\n");
+    writeSync(
+      2,
+      "tenure: the event loop has been blocked for a minute, and this process still holds its locks: stop it if it hangs\n",
+    );
   } catch {
     // Standard error is closed or full.
   }

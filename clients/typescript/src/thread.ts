@@ -41,7 +41,10 @@ export class ThreadTask {
 
   /** Replaces the previous task. */
   assign(task: Task): void {
-    const fail = (error: unknown) => this.#warn(`locks are not renewed while the event loop is blocked: ${error}`);
+    const fail = (error: unknown) =>
+      this.#warn(
+        `the worker thread of renewInThread has failed, so locks can expire if the event loop is blocked: ${error}`,
+      );
     try {
       if (!port && now() > startedAt + RESTART_DELAY_MS) detach(() => startThread(fail));
       this.#post(task);

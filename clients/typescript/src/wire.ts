@@ -204,7 +204,9 @@ export function interpret<T>({ status, location, text }: HttpResponse, call: Cal
   } catch {
     // It is no JSON, or has another shape.
   }
-  const error = new Error(`status ${status} without a response of Tenure${location ? ` (Location: ${location})` : ""}`);
+  const error = new Error(
+    `the response with status ${status} is not from a Tenure server${location ? ` (Location: ${location})` : ""}`,
+  );
   return { kind: "failed", error, mayBeExecuted: true, foreignStatus: status };
 }
 

@@ -96,7 +96,9 @@ export class Work {
   async close(limitMs: number, signal: AbortSignal | undefined): Promise<void> {
     const own = enclosingHoldings().filter((holding) => this.#holdings.has(holding));
     const others = [...this.#holdings].filter((holding) => !own.includes(holding));
-    this.#closed.abort(new ClientClosedError("closed", "the client is closed"));
+    this.#closed.abort(
+      new ClientClosedError("closed", "the client is closed: create a new one, or call close() later"),
+    );
     this.#ended ??= this.#endAfterReleases();
     for (const holding of this.#holdings) holding.notify(new StopRequestedError(holding.name, { reason: "closed" }));
     const done = (own.length > 0 ? allFinished(others) : this.#ended).then(() => true);
@@ -115,7 +117,9 @@ export class Work {
     this.backend.abandon();
     const names = [...this.#holdings].flatMap(({ locks }) => locks.map(({ name }) => name)).join(", ");
     if (names)
-      this.backend.settings.warn(`closed before these locks were released, which are left to expire: ${names}`);
+      this.backend.settings.warn(
+        `close() has stopped waiting for the release of these locks, so they stay held until they expire; release them earlier, or raise its timeout: ${names}`,
+      );
   }
 
   #deadlockWith(outer: Holding, claim: Claim): DeadlockError {
@@ -132,7 +136,7 @@ export class Work {
       if (this.#byName.get(name) !== holder) return;
       this.#byName.delete(name);
       this.backend.settings.warn(
-        `a call waits for ${name}, which this client holds: a deadlock if the holder awaits it`,
+        `a call waits for ${name}, a lock that this client already holds; if the holder awaits that call, this is a deadlock: release the lock first`,
       );
     });
   }

@@ -70,6 +70,14 @@ test("names are text", async (t) => {
   await assert.rejects(locks.lock("größe/🔒", { wait: 0 }), /größe\/🔒/);
 });
 
+test("wrong value is shown, but no long text and no content of an object", async (t) => {
+  const locks = server.client(t);
+  await assert.rejects(locks.lock("a", { wait: -1 }), /, but is -1$/);
+  await assert.rejects(locks.lock("a", { wait: "5" as never }), /, but is the string "5"$/);
+  await assert.rejects(locks.lock("é".repeat(300)), /, but is the string "é{60}"\.\.\. \(600 bytes\)$/);
+  await assert.rejects(locks.lock({ key: "hunter2" } as never), /, but is of type object$/);
+});
+
 test("wrong argument is named, and nothing is sent", async (t) => {
   const proxy = await FaultProxy.start(t, server);
   const locks = server.client(t, { url: proxy.url });
