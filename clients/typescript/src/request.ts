@@ -56,7 +56,7 @@ export class LockRequest {
     this.isUnsent = false;
     this.isInFlight = true;
     const waitMs = this.#waitUntil === undefined ? 0 : Math.min(Math.max(this.#waitUntil - now(), 1), WAIT_MAX_MS);
-    return { ...this.#body, wait: Math.ceil(waitMs) / 1000 };
+    return { wait: Math.ceil(waitMs) / 1000, ...this.#body };
   }
 
   endAttempt(outcome: Reply<Granted> | Failure): void {

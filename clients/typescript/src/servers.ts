@@ -15,7 +15,6 @@ import {
   toCause,
 } from "./wire.js";
 
-const HEADERS = { "user-agent": "tenure-typescript", accept: "application/json", "content-type": "application/json" };
 const SAME_WARNING_INTERVAL_MS = 60_000;
 /** How long an unknown session explains why calls fail: longer than their pauses. */
 const UNKNOWN_SESSION_AGE_MAX_MS = 5000;
@@ -79,7 +78,15 @@ export class Servers {
       };
     const { moves } = this;
     const { key } = this.#credentials.secrets;
-    const headers = { ...HEADERS, ...extra, ...call.headers, ...(key && { authorization: `Bearer ${key}` }) };
+    // Node 20 is slow to add properties to an object that begins with a spread.
+    const headers = {
+      "user-agent": "tenure-typescript",
+      accept: "application/json",
+      "content-type": "application/json",
+      ...extra,
+      ...call.headers,
+      ...(key && { authorization: `Bearer ${key}` }),
+    };
     this.#route ??= new Route(this.#address(moves), this.#access.agent);
     const response = await this.#route.exchange(call, { headers, tls: this.#credentials.tls }, signal);
     const outcome = response.kind === "failed" ? response : interpret(response, call);
