@@ -57,7 +57,7 @@ use crate::output::{self, help};
 /// Locks and scheduled jobs for programs on several machines.
 #[derive(Parser, Debug)]
 #[command(name = "tenure", version = build_info::VERSION, propagate_version = false, max_term_width = 100)]
-#[command(help_template = help::TEMPLATE, after_help = help::overview(&Command::augment_subcommands(clap::Command::new("tenure"))))]
+#[command(help_template = help::TEMPLATE, after_help = help::overview::<Command>())]
 #[command(mut_subcommands = help::arrange)]
 pub(crate) struct CommandLine {
     #[command(flatten)]

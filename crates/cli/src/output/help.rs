@@ -1,9 +1,11 @@
 //! The layout of help texts, and usage errors in the style of all other messages.
 
 use std::fmt::Write;
+use std::sync::LazyLock;
 
+use clap::builder::Styles;
 use clap::error::ContextKind;
-use clap::{Arg, Args, Command};
+use clap::{Arg, Args, Command, Subcommand};
 
 use crate::arguments::Global;
 use crate::output;
@@ -56,20 +58,24 @@ pub(crate) fn arrange(mut command: Command) -> Command {
 }
 
 fn hide_connection(command: Command) -> Command {
-    let global = Global::augment_args(Command::new("global"));
-    let flags = global.get_arguments().filter(|flag| flag.get_help_heading() == Some(CONNECTION));
+    // Each start of the program passes here for each of its commands.
+    static HIDDEN_FLAGS: LazyLock<Vec<Arg>> = LazyLock::new(|| {
+        let global = Global::augment_args(Command::new("global"));
+        let flags =
+            global.get_arguments().filter(|flag| flag.get_help_heading() == Some(CONNECTION));
+        flags.map(|flag| flag.clone().hide(true)).collect()
+    });
     // clap does not pass a global flag to a command that has an argument with the same id.
     let has = |flag: &Arg| command.get_arguments().any(|own| own.get_id() == flag.get_id());
-    let hidden: Vec<_> =
-        flags.filter(|flag| !has(flag)).map(|flag| flag.clone().hide(true)).collect();
+    let hidden: Vec<_> = HIDDEN_FLAGS.iter().filter(|flag| !has(flag)).collect();
     let has_own_url = command.get_arguments().any(|own| own.get_id() == "url");
     let hint = if has_own_url { "" } else { CONNECTION_HINT };
     command.args(hidden).help_template(format!("{COMMAND_TEMPLATE}{hint}"))
 }
 
 /// The everyday commands, and the names of the others.
-pub(crate) fn overview(commands: &Command) -> String {
-    let heading = commands.get_styles().get_header();
+pub(crate) fn overview<Commands: Subcommand>() -> String {
+    let heading = *Styles::default().get_header();
     let mut text = String::new();
     for (example, purpose) in EVERYDAY {
         let _ = writeln!(text, "  tenure {example:<36} {purpose}");
@@ -77,7 +83,7 @@ pub(crate) fn overview(commands: &Command) -> String {
     let _ = writeln!(text, "\n{heading}Other commands:{heading:#}");
     for (group, names) in OTHERS {
         // Some commands exist only if their databases are built in.
-        let names = names.split(' ').filter(|name| commands.find_subcommand(name).is_some());
+        let names = names.split(' ').filter(|name| Commands::has_subcommand(name));
         let _ = writeln!(text, "  {group:<8} {}", Vec::from_iter(names).join(", "));
     }
     text + "\nFor the examples and flags of a command, see: tenure COMMAND --help"
