@@ -5,19 +5,20 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use tenure_api::{Mode, ReleaseRequest, RenewRequest, Seconds};
+use tenure_api::{Mode, RenewRequest, Seconds};
 use tenure_core::{Lease, LockName, Note, Owner as OwnerText, RequestId, SessionHandle, Token};
 use tenure_runtime::Moment;
 
 use crate::error::{Error, GrantError, Loss, LossReason, Refusal, ReleaseError};
 use crate::internal::acquire::Granted;
 use crate::internal::call::Call;
-use crate::internal::calls::{Release, Renew};
+use crate::internal::calls::Renew;
 use crate::internal::cleanup::run::RunSession;
 use crate::internal::lease::{
     GrantId, HeldGrant, LeaseKind, LeaseMachine, Phase, SharedLease, Validity, keeper,
 };
 use crate::internal::open_work::{Holding, Registration};
+use crate::internal::release::release;
 use crate::internal::thread::Running;
 use crate::internal::{ClientHandle, Denied, Failure, random};
 use crate::recall::Recall;
@@ -454,11 +455,8 @@ impl Grant {
                 .start(|client| calls::report(client, self.held.clone(), report.clone()));
             return delivered.await?.map_err(|failure| self.error(failure));
         }
-        let (lease, request_id) = (Some(self.held.secret), self.held.release_id.clone());
-        let name = self.held.only_name.clone();
-        self.call(Release(ReleaseRequest { name, lease, request_id, ..ReleaseRequest::default() }))
-            .await
-            .map(drop)
+        let released = self.client.start_inline(|client| release(client, self.held.clone()));
+        released.await?.map_err(|failure| self.error(failure))
     }
 }
 

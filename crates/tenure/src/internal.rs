@@ -20,8 +20,8 @@
 //! that reason each `select!` is `biased`.
 //!
 //! A lock passes three stages. [`acquire`] sends one request under one ID until it is answered. The grant then is an
-//! entry in a lease, which [`lease::keeper`] renews. Whatever a caller drops on the way, answered or not, goes to
-//! [`cleanup`], which releases it in the background. `docs/design/clients.md` has the rules that all this follows.
+//! entry in a lease, which [`lease::keeper`] renews until its [`release`]. Whatever a caller drops on the way, answered or
+//! not, goes to [`cleanup`], which releases it in the background. `docs/design/clients.md` has the rules for all this.
 //!
 //! A request that waits at a server in a session sends nothing: [`waiters`] passes the news of the session's wait on to
 //! it. Requests and grants are members of [`open_work`], which `close` waits for.
@@ -55,9 +55,11 @@ pub(crate) mod logging;
 mod namespace;
 pub(crate) mod nesting;
 pub(crate) mod open_work;
+mod outbox;
 pub(crate) mod pool;
 mod problem;
 pub(crate) mod random;
+pub(crate) mod release;
 pub(crate) mod retry;
 pub(crate) mod router;
 #[cfg(feature = "simulation")]

@@ -127,8 +127,8 @@ calls! {
     HttpCall::post("/v1/sessions", &c.0), b.service.start_session(&b.identity, c.0);
 
     /// The names in its requests and results have the prefix of the URL.
-    AcquireInSession { id: SessionId, body: SessionAcquireRequest } -> AcquireResults, |c, b| Repeatable,
-    HttpCall::post(format!("/v1/sessions/{}/acquire", c.id), &c.body),
+    AcquireInSession { id: SessionId, body: SessionAcquireRequest, is_independent: bool } -> AcquireResults, |c, b| Repeatable,
+    HttpCall::post(format!("/v1/sessions/{}/acquire", c.id), &c.body).independent(c.is_independent),
     b.service.acquire_in_session(&b.identity, c.body);
 
     /// The names in `granted` and `changed` keep the prefix of the URL.

@@ -76,6 +76,7 @@ pub(super) async fn with_session_wait(
         } else if failure.is_unknown_route() {
             session.waiters.disable();
         } else {
+            position.has_failed = true;
             client.pause_or_give_up(state, failure, sent).await?;
         }
     }

@@ -9,6 +9,7 @@ use tenure_runtime::Moment;
 use tokio::sync::{Semaphore, oneshot};
 
 use crate::internal::Failure;
+use crate::internal::outbox::Outbox;
 
 /// Most locks in the requests of one call, unless it has only one request. That also bounds its size.
 const BATCH_LOCKS_MAX: usize = 256;
@@ -21,6 +22,8 @@ pub(super) type Reply = (Result<Grant, Failure>, Moment);
 /// The unsent requests of a client, by their first lock.
 pub(crate) struct Batches {
     pub(super) backlogs: Mutex<HashMap<LockName, Backlog>>,
+    /// The locks whose backlogs are ready.
+    pub(super) outbox: Outbox<LockName>,
     pub(super) permits: Semaphore,
 }
 
@@ -37,11 +40,61 @@ pub(super) struct Unsent {
     pub(super) session: SessionHandle,
     pub(super) body: AcquireRequest,
     pub(super) reply: oneshot::Sender<Reply>,
+    /// Whether an earlier attempt has failed. Its lock may be slow, and must not delay other locks again.
+    pub(super) has_failed: bool,
+}
+
+/// The requests of one call, and the locks from whose backlogs they come.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) names: Vec<LockName>,
+    pub(super) requests: Vec<Unsent>,
+    locks: usize,
+    has_failed: bool,
+}
+
+impl Unsent {
+    fn lock_count(&self) -> usize {
+        self.body.locks.as_ref().map_or(1, Vec::len)
+    }
+}
+
+impl Batch {
+    /// Combines the requests of several locks, as far as they can share a call.
+    pub(super) fn pack(taken: impl Iterator<Item = (LockName, Vec<Unsent>)>) -> Vec<Self> {
+        let mut batches = Vec::<Batch>::new();
+        for (name, requests) in taken {
+            let locks: usize = requests.iter().map(Unsent::lock_count).sum();
+            let has_failed = requests.iter().any(|request| request.has_failed);
+            let fits = |last: &Batch| {
+                !(has_failed || last.has_failed)
+                    && last.session() == requests.first().map(|first| first.session)
+                    && last.locks + locks <= BATCH_LOCKS_MAX
+            };
+            if !batches.last().is_some_and(fits) {
+                batches.push(Batch { has_failed, ..Batch::default() });
+            }
+            let last = batches.last_mut().expect("there is one now");
+            last.names.push(name);
+            last.requests.extend(requests);
+            last.locks += locks;
+        }
+        batches
+    }
+
+    /// `None`: all its callers have left.
+    pub(super) fn session(&self) -> Option<SessionHandle> {
+        self.requests.first().map(|first| first.session)
+    }
 }
 
 impl Default for Batches {
     fn default() -> Self {
-        Batches { backlogs: Mutex::default(), permits: Semaphore::new(BATCHES_MAX) }
+        Batches {
+            backlogs: Mutex::default(),
+            outbox: Outbox::default(),
+            permits: Semaphore::new(BATCHES_MAX),
+        }
     }
 }
 
@@ -51,11 +104,11 @@ impl Backlog {
     }
 
     /// Removes the next requests, which belong to one session.
-    pub(super) fn take_batch(&mut self) -> Vec<Unsent> {
+    pub(super) fn take_next(&mut self) -> Vec<Unsent> {
         let (mut session, mut locks) = (None, 0);
         let mut fits = |next: &Unsent| {
             let is_first = session.is_none();
-            locks += next.body.locks.as_ref().map_or(1, Vec::len);
+            locks += next.lock_count();
             *session.get_or_insert(next.session) == next.session
                 && (is_first || locks <= BATCH_LOCKS_MAX)
         };
@@ -64,5 +117,34 @@ impl Backlog {
         let ordered = self.ordered.values_mut().map_while(|slot| slot.take_if(|next| fits(next)));
         batch.extend(ordered.map(|unsent| *unsent));
         batch
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The number of names in each call. Each name has a session, a number of requests, and whether they have failed.
+    fn names_in_calls(names: &[(u64, usize, bool)]) -> Vec<usize> {
+        let taken = names.iter().map(|&(session, requests, has_failed)| {
+            let session = format!("s-{session}.{}", "a".repeat(32)).parse().unwrap();
+            let request = |_| Unsent {
+                session,
+                body: AcquireRequest::default(),
+                reply: oneshot::channel().0,
+                has_failed,
+            };
+            (LockName::new("a").unwrap(), (0..requests).map(request).collect())
+        });
+        Batch::pack(taken).iter().map(|batch| batch.names.len()).collect()
+    }
+
+    #[test]
+    fn locks_share_a_call_within_one_session_and_the_limit_unless_one_has_failed() {
+        let usual = (1, 1, false);
+        assert_eq!(names_in_calls(&[usual; 300]), [256, 44]);
+        assert_eq!(names_in_calls(&[usual, (1, 256, false)]), [1, 1]);
+        assert_eq!(names_in_calls(&[usual, (2, 1, false), (2, 3, false)]), [1, 2]);
+        assert_eq!(names_in_calls(&[usual, (1, 1, true), usual, usual]), [1, 1, 2]);
     }
 }

@@ -3,7 +3,7 @@
 //! The server queues requests as they arrive, but concurrent HTTP calls can overtake each other. So at most one call is
 //! in flight for each lock. The requests that come meanwhile wait in the lock's [`Backlog`], and go together in the
 //! next call, as in *group commit*. A single caller waits for nobody, and a thousand callers need only a few round
-//! trips.
+//! trips. The requests for other locks that are ready at the same time share that call, too.
 //!
 //! Each caller takes a numbered [`Position`] when it asks for the lock, as in a *ticket lock*, and keeps it until the
 //! server has queued its request or its call ends. A request is sent only together with those of all earlier positions.
@@ -14,11 +14,12 @@
 
 use std::sync::Arc;
 
+use futures::future::join_all;
 use tenure_api::{AcquireRequest, AcquireResult, Grant, SessionAcquireRequest};
 use tenure_core::{LockName, SessionHandle};
 use tokio::sync::oneshot;
 
-use super::backlog::{Backlog, Reply, Unsent};
+use super::backlog::{Backlog, Batch, Reply, Unsent};
 use crate::internal::calls::AcquireInSession;
 use crate::internal::failover::LATE;
 use crate::internal::{Client, Failure};
@@ -29,6 +30,8 @@ pub(super) struct Position {
     name: LockName,
     /// `None`: later callers do not wait for this one any more.
     number: Option<u64>,
+    /// See [`Unsent::has_failed`].
+    pub(super) has_failed: bool,
 }
 
 impl Position {
@@ -38,13 +41,13 @@ impl Position {
             backlog.ordered.insert(number, None);
             number
         });
-        Position { client, name, number: Some(number) }
+        Position { client, name, number: Some(number), has_failed: false }
     }
 
     /// Sends a request once. Its names have the URL's prefix.
     pub(super) async fn send(&self, session: SessionHandle, body: AcquireRequest) -> Reply {
         let (reply, replied) = oneshot::channel();
-        let unsent = Unsent { session, body, reply };
+        let unsent = Unsent { session, body, reply, has_failed: self.has_failed };
         update(&self.client, &self.name, |backlog| match self.number {
             Some(number) => drop(backlog.ordered.insert(number, Some(Box::new(unsent)))),
             None => backlog.repeated.push_back(unsent),
@@ -77,21 +80,34 @@ fn update<T>(client: &Arc<Client>, name: &LockName, change: impl FnOnce(&mut Bac
     if backlog.is_ready() {
         backlog.is_sending = true;
         drop(backlogs);
-        client.runtime.spawn(Box::pin(send_next(client.clone(), name.clone())));
+        if client.batches.outbox.add(name.clone()) {
+            client.runtime.spawn(Box::pin(send_ready(client.clone())));
+        }
     } else if backlog.ordered.is_empty() {
         backlogs.remove(name);
     }
     output
 }
 
-async fn send_next(client: Arc<Client>, name: LockName) {
+async fn send_ready(client: Arc<Client>) {
+    let (names, _permit) = client.batches.outbox.take(&*client.runtime).await;
+    let taken = names.into_iter().map(|name| {
+        let requests = update(&client, &name, Backlog::take_next);
+        (name, requests)
+    });
+    join_all(Batch::pack(taken).into_iter().map(|batch| send_batch(&client, batch))).await;
+}
+
+async fn send_batch(client: &Arc<Client>, mut batch: Batch) {
     let _permit = client.batches.permits.acquire().await;
-    let batch = update(&client, &name, Backlog::take_batch);
-    if let Some(session) = batch.first().map(|first| first.session) {
+    batch.requests.retain(|request| !request.reply.is_closed());
+    if let Some(session) = batch.session() {
         let (bodies, replies): (_, Vec<_>) =
-            batch.into_iter().map(|it| (it.body, it.reply)).unzip();
-        let body = SessionAcquireRequest::new(session, bodies);
-        let (call, sent) = (AcquireInSession { id: session.id, body }, client.now());
+            batch.requests.into_iter().map(|it| (it.body, it.reply)).unzip();
+        let (body, is_independent) =
+            (SessionAcquireRequest::new(session, bodies), batch.names.len() > 1);
+        let (call, sent) =
+            (AcquireInSession { id: session.id, body, is_independent }, client.now());
         let answer = client.send_in_background(&call, LATE).await;
         let mut results = answer.map(|answer| answer.results.into_iter());
         for reply in replies {
@@ -100,7 +116,9 @@ async fn send_next(client: Arc<Client>, name: LockName) {
             let _unread = reply.send((result.and_then(into_grant), sent));
         }
     }
-    update(&client, &name, |backlog| backlog.is_sending = false);
+    for name in &batch.names {
+        update(client, name, |backlog| backlog.is_sending = false);
+    }
 }
 
 fn into_grant(result: Option<AcquireResult>) -> Result<Grant, Failure> {

@@ -29,16 +29,32 @@ impl Client {
     }
 
     /// Sends a call, and again after failures as `rule` allows it.
-    pub(crate) async fn retry<C: Call>(
+    pub(crate) fn retry<C: Call>(
         &self,
+        call: &C,
+        rule: RetryRule,
+    ) -> impl Future<Output = Result<C::Answer, Failure>> {
+        self.retry_after(None, call, rule)
+    }
+
+    /// Like [`Client::retry`]. `first` is the result of a first attempt, if the caller has made one.
+    pub(crate) async fn retry_after<C: Call>(
+        &self,
+        mut first: Option<Result<C::Answer, Failure>>,
         call: &C,
         rule: RetryRule,
     ) -> Result<C::Answer, Failure> {
         let give_up_at = self.now() + self.options.retry.outage;
         let (mut backoff, mut may_have_happened) = (Backoff::default(), false);
         loop {
-            self.check_open()?;
-            let failure = match self.send(call).await {
+            let result = match first.take() {
+                Some(result) => result,
+                None => {
+                    self.check_open()?;
+                    self.send(call).await
+                }
+            };
+            let failure = match result {
                 Ok(answer) => return Ok(answer),
                 Err(failure) => failure,
             };

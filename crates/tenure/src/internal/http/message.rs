@@ -75,6 +75,11 @@ impl HttpCall {
         self
     }
 
+    /// Lets the server respond without the results of slow entries.
+    pub(crate) fn independent(self, is_independent: bool) -> Self {
+        if is_independent { self.header("Tenure-Independent", "true") } else { self }
+    }
+
     pub(super) fn has_dot_segment(&self) -> bool {
         let path = self.path.split('?').next().unwrap_or_default();
         path.contains('.') && path.split('/').any(|segment| matches!(segment, "." | ".."))

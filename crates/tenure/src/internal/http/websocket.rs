@@ -233,8 +233,10 @@ async fn send(sink: &mut SplitSink<Socket, Message>, shared: &Shared) -> String 
     loop {
         shared.to_send.notified().await;
         // The executor prefers this task to calls that other threads have started. Without this, each of them would get
-        // a message of its own.
-        tokio::task::yield_now().await;
+        // a message of its own. A single caller would only pay a system call for it.
+        if shared.pending.lock().is_busy {
+            tokio::task::yield_now().await;
+        }
         while let Some(message) = { shared.pending.lock().next_message() } {
             if let Err(error) = sink.send(message).await {
                 return error.to_string();

@@ -16,6 +16,7 @@ use tokio::sync::Notify;
 
 use super::{GrantId, LeaseKind, LeaseMachine, Phase, Validity};
 use crate::error::{Loss, LossReason, SessionEnd};
+use crate::internal::release::unsent::UnsentReleases;
 use crate::internal::waiters::{WaitKey, Waiter, Waiters};
 use crate::stop::Stop;
 
@@ -243,6 +244,7 @@ pub(crate) struct SessionState {
     pub(crate) handle: SessionHandle,
     pub(crate) lease: Arc<SharedLease>,
     pub(in crate::internal) waiters: Waiters,
+    pub(in crate::internal) releases: UnsentReleases,
     requests: AtomicU64,
 }
 
@@ -261,6 +263,7 @@ impl SessionState {
             handle: opened.session,
             lease,
             waiters: Waiters::default(),
+            releases: UnsentReleases::default(),
             requests: AtomicU64::new(1),
         }
     }
