@@ -34,9 +34,9 @@ else
     [ "$arch" = "$(uname -m)" ] || rustup target add "$target"
 fi
 
-cargo build --release --locked --package tenure-cli --bin tenure --target "$target"
+cargo build --profile dist --locked --package tenure-cli --bin tenure --target "$target"
 mkdir -p "$(dirname "$out")"
-cp "${CARGO_TARGET_DIR:-target}/$target/release/tenure" "$out"
+cp "${CARGO_TARGET_DIR:-target}/$target/dist/tenure" "$out"
 
 # A file that still asks for a loader would only fail in the image.
 if readelf --program-headers "$out" | grep -q INTERP; then

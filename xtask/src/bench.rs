@@ -73,10 +73,12 @@ fn measure_costs(root: &Path, arguments: &[&str]) -> Outcome {
 
 fn build(root: &Path) -> Outcome {
     tools::provide(&[LIBSECCOMP])?;
-    let mut build = cargo(root, &["build", "--locked", "--profile", PROFILE]);
-    build.args(["-p", "tenure-cli", "-p", BENCHMARK]);
-    build.args(["--bin", "tenure", "--bin", BENCHMARK]);
-    run_command(build)
+    // Both profiles use one directory, and share all crates that have the same level in them.
+    [(PROFILE, "tenure"), ("bench", BENCHMARK)].into_iter().try_for_each(|(profile, program)| {
+        let mut build = cargo(root, &["build", "--locked", "--profile", profile]);
+        build.args(["-p", "tenure-cli", "-p", BENCHMARK, "--bin", program]);
+        run_command(build)
+    })
 }
 
 /// Runs the test that counts them, from the build that all tests share.
