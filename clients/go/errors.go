@@ -21,11 +21,11 @@ var (
 	// ErrRecalled means that an operator has asked for the release of the lock. See [RecallError].
 	ErrRecalled = errors.New("the lock is recalled")
 	// ErrUnavailable means that no server has executed the request in time.
-	ErrUnavailable = errors.New("no server is available")
+	ErrUnavailable = errors.New("no server is available (it is safe to try again)")
 	// ErrUnknown means that a server may have executed the request. The client frees the lock in the background.
-	ErrUnknown = errors.New("the outcome is unknown")
+	ErrUnknown = errors.New("the outcome is unknown (a server may have executed the request)")
 	// ErrClosed means that [Client.Close] was called. A grant that outlasts its limit is also [ErrLost].
-	ErrClosed = errors.New("the client is closed")
+	ErrClosed = errors.New("the client is closed, because this program has called Close")
 )
 
 // Holder describes a grant of any client.

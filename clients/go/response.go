@@ -25,7 +25,7 @@ func (f *failure) Error() string { return f.cause.Error() }
 func (f *failure) Unwrap() error { return f.cause }
 
 var (
-	errNoResponse = errors.New("no response in time")
+	errNoResponse = errors.New("no response in time from the server")
 	errMoved      = errors.New("the client has given up this connection, because another request to the server has failed")
 )
 

@@ -13,7 +13,7 @@ import (
 )
 
 // errStartOver means that the session, the ID or the grant of a start has ended before its job could begin.
-var errStartOver = errors.New("the job's lock was lost before the run could begin")
+var errStartOver = errors.New("the job's lock was lost before the run could begin, so the job has not run")
 
 // A run is one call of [Client.Once] at a server that stores jobs. It has a session of its own. The caller's goroutine
 // starts it, and then another one ends it.

@@ -192,7 +192,7 @@ export class Acquisition {
   #heldError(): Error {
     const { names, wait } = this.#claim;
     const note = this.#holders?.[0]?.note;
-    const detail = `${names.join(", ")} is still held${note ? ` by ${note}` : ""} after ${wait} ms`;
+    const detail = `the lock ${names.join(", ")} is still held${note ? ` by ${note}` : ""} after ${wait} ms`;
     return toError({ status: 409, code: "timed_out", detail, holders: this.#holders });
   }
 }

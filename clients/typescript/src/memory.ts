@@ -78,7 +78,7 @@ export class MemoryBackend implements Backend, Issuer {
       throw toError({
         status: 409,
         code: "capacity_mismatch",
-        detail: `${mismatch} is in use with another value of permits: all callers must pass the same`,
+        detail: `the lock ${mismatch} is in use with another value of permits: all callers must pass the same`,
       });
     const mailbox = new Mailbox<Holding>();
     this.#waiters.set(claim, mailbox);

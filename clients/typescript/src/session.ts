@@ -270,7 +270,7 @@ export class Session implements Issuer {
     const reply = await this.deliver(calls.renew(target, `${mark}: ${note}`));
     if (reply?.kind !== "done")
       this.settings.warn(
-        `the run of the job ${name} may not be recorded as ${outcome}, because no server has confirmed that`,
+        `the run of the job ${name} may not be recorded as ${outcome}, because no server has confirmed that: check with "tenure jobs"`,
       );
   }
 

@@ -298,7 +298,7 @@ class MutexBase(LockBase[G]):
         wait = self._wanted.wait
         if timeout not in (-1, None):
             if not blocking and blocking is not None:
-                raise _arguments.invalid("timeout cannot be combined with blocking=False")
+                raise _arguments.invalid("timeout cannot be combined with blocking=False: remove one of them")
             wait = _arguments.wait(timeout, "timeout")
         elif blocking_timeout is not None:
             wait = _arguments.wait(blocking_timeout, "blocking_timeout")

@@ -117,4 +117,7 @@ def _give_up(session: Session) -> None:
             "close() has stopped waiting for work that still runs, so these locks are left to expire: %s", names
         )
     if names := ", ".join(ticket.name for ticket in session.unreported()):
-        log.warning("the client was closed before the server confirmed the outcome of these jobs: %s", names)
+        log.warning(
+            "the client was closed before the server confirmed the outcome of these jobs: %s; check with `tenure jobs`",
+            names,
+        )

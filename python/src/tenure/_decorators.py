@@ -79,7 +79,10 @@ def for_threads(
 def check_for_threads(function: Function) -> None:
     """Refuses a function that needs an event loop."""
     if _is(function, inspect.iscoroutinefunction) or _is(function, inspect.isasyncgenfunction):
-        raise TypeError(f"{_name_of(function)} is `async def`: use a client of tenure.aio for it")
+        raise TypeError(
+            f"{_name_of(function)} is `async def`, so the synchronous client cannot run it under a lock:"
+            " use a client of tenure.aio for it"
+        )
 
 
 def for_asyncio(
@@ -88,7 +91,10 @@ def for_asyncio(
     """Wraps a function as a coroutine function, or an asynchronous generator function as one. The call is skipped if
     `lock` gives no grant."""
     if _is(function, inspect.isgeneratorfunction):
-        raise TypeError(f"{_name_of(function)} is a generator without `async`: use tenure.Tenure for it")
+        raise TypeError(
+            f"{_name_of(function)} is a generator without `async`, so a lock of tenure.aio cannot decorate it:"
+            " make it `async def`, or use tenure.Tenure, the synchronous client"
+        )
     template = _Template(wanted, function)
 
     async def call(*arguments: Any, **named: Any) -> Any:

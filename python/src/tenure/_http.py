@@ -144,7 +144,7 @@ class Response:
             # A proxy may repeat it.
             lengths = set(self._items("content-length"))
             if len(lengths) != 1 or not (length := lengths.pop()).isdecimal():
-                raise ProtocolError("the response has an invalid Content-Length")
+                raise ProtocolError("the response has an invalid Content-Length: check the URL and any proxy")
         if len(length) > 20 or int(length) > BODY_BYTES_MAX:
             raise ProtocolError(f"the response is too long: over {BODY_BYTES_MAX} bytes")
         return int(length)
@@ -266,7 +266,7 @@ class Body:
             end = self._data.find(b"\r\n")
             if end < 0:
                 if len(self._data) > HEAD_BYTES_MAX:
-                    raise ProtocolError("a chunk of the response has no length")
+                    raise ProtocolError("a chunk of the response has no length: check the URL and any proxy")
                 return None
             line, self._data = self._data[:end], self._data[end + 2 :]
             self._read_line(line)
@@ -292,6 +292,6 @@ class Body:
         else:
             size = line.partition(b";")[0].strip()
             if not size or size.strip(b"0123456789abcdefABCDEF"):
-                raise ProtocolError("a chunk of the response has no length")
+                raise ProtocolError("a chunk of the response has no length: check the URL and any proxy")
             self._left = int(size, 16)
             self._is_after_chunk, self._is_in_trailers = self._left > 0, self._left == 0

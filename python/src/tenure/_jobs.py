@@ -158,7 +158,9 @@ class _Start:
                     return answer
                 if (left := self._give_up_at - now()) <= 0:
                     log.warning(
-                        "the job %s is skipped, because its wait is over: %s", ticket.name, answer.get("message")
+                        "the job %s is skipped, because its wait is over and it did not get its lock: %s",
+                        ticket.name,
+                        answer.get("message"),
                     )
                     return answer
                 await io.wait(session.end, min(max(answer["retry_after"], ticket.since + DELAY_MIN - now()), left))

@@ -107,7 +107,7 @@ class _SeparateConnection(_Connection):
         with contextlib.suppress(Quiet):
             while event := run(self._events.next(until=0.0)):
                 yield self._number, event
-            raise ProtocolError("the connection has ended")
+            raise ProtocolError("the connection to the server has ended")
 
 
 class _SharedConnection(_Connection):
@@ -155,7 +155,7 @@ class _SharedConnection(_Connection):
 
     def _receive(self) -> Iterator[dict[str, Any]]:
         if not (data := run(self.stream.receive())):
-            raise ProtocolError("the connection has ended")
+            raise ProtocolError("the connection to the server has ended")
         for opcode, payload in self._decoder.feed(data):
             if opcode == _websocket.TEXT:
                 yield from json.loads(payload)

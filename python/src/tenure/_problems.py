@@ -18,7 +18,7 @@ from tenure.errors import (
 # How a grant or a session ends, for people.
 _REASONS = {
     "released": "it was released",
-    "expired": "it expired",
+    "expired": "it expired, because it was not renewed in time",
     "unreachable": "no server could be reached to renew it, or this process was paused",
     "broken": "an operator ended it",
     "session_ended": "the client's session with the server has ended",
@@ -87,7 +87,10 @@ def closed() -> UnavailableError:
 
 def forked() -> UnavailableError:
     """The error for a call that a fork has copied."""
-    return UnavailableError("the call began in the parent process, and cannot continue after a fork", is_final=True)
+    return UnavailableError(
+        "the call began in the parent process, and cannot continue after a fork: call it again in the child",
+        is_final=True,
+    )
 
 
 def lost_on_arrival(names: str) -> UnavailableError:
@@ -159,7 +162,7 @@ def already_held(name: str, is_async: bool, is_reentrant: bool, error: RequestEr
         if is_reentrant
         else "release it first, or pass reentrant=True to nest the calls"
     )
-    text = f"this {'task' if is_async else 'thread'} holds {name} already: {advice}"
+    text = f"this {'task' if is_async else 'thread'} holds {name} already, and would wait for itself: {advice}"
     return RequestError(text, code=error.code, fields=error.fields)
 
 
@@ -190,11 +193,11 @@ def held(names: str, problem: Mapping[str, Any], waited: float, session: str, no
         holder = first.get("note") or first.get("owner")
         if first.get("session") == session:
             holder = "this process" if holder == note else f"this process ({holder})"
-        text = f"{names} is held by {holder} for {first.get('held_for', 0):.0f} s"
+        text = f"the lock {names} is held by {holder} for {first.get('held_for', 0):.0f} s"
         if len(holders) > 1:
             text += f", and by {len(holders) - 1} more"
     else:
-        text = f"{names} cannot be acquired now"
+        text = f"the lock {names} cannot be acquired now"
         if retry_after := _seconds(problem.get("retry_after")):
             text += f", try again in {retry_after:.1f} s"
     if waited >= 0.1:

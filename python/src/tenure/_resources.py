@@ -219,7 +219,7 @@ async def finish(begun: Begun, error: BaseException | None) -> None:
         if error is None:
             raise
         # The error of the caller says more.
-        text = f"the operation was not recorded as failed: {failure}"
+        text = f"the operation was not recorded as failed in Tenure: {failure}"
         if hasattr(error, "add_note"):
             error.add_note(text)
         else:

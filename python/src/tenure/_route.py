@@ -68,7 +68,9 @@ class Route:
 
     def late_error(self) -> UnavailableError:
         """The error for a call whose time is over."""
-        return UnavailableError(self.last_failure or f"{self.servers[self.choice.index].url} gave no answer: timed out")
+        return UnavailableError(
+            self.last_failure or f"{self.servers[self.choice.index].url} gave no answer: timed out; check the server"
+        )
 
     def admit_hedge(self, now: float) -> bool:
         """Counts a hedge. False: there are too many."""
@@ -198,7 +200,7 @@ class Attempts:
     def _give_up(self) -> Failure:
         if self._open:
             url = self._route.servers[self._open[-1].index].url
-            self._failure = OutcomeUnknownError(f"{url} gave no answer: timed out")
+            self._failure = OutcomeUnknownError(f"{url} gave no answer: timed out; the request may have been executed")
         assert self._failure is not None
         if isinstance(self._failure, OutcomeUnknownError) and self._next_index() != self._choice.index:
             # The server may be frozen: the next request begins elsewhere.

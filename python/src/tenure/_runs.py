@@ -105,7 +105,9 @@ def give_up(ticket: "Ticket", run: Run, error: RequestError) -> None:
         # An earlier attempt may have released it.
         loss = None
     elif ticket.lease and not run.answer.is_done():
-        ticket.session.reporter.log(logging.WARNING, "the outcome of %s is not recorded: %s", ticket.name, str(error))
+        ticket.session.reporter.log(
+            logging.WARNING, "the outcome of %s is not recorded (see `tenure jobs`): %s", ticket.name, str(error)
+        )
     run.answer.set(loss)
 
 

@@ -213,7 +213,7 @@ def _from_file(path: Path, text: str, needs_key: bool) -> Settings:
         if not isinstance(value, _IN_FILE[name]):
             raise SettingsError(f"{path}: {name} must be a {'table' if name == 'headers' else 'text in quotes'}")
     if "api_key" in content and "api_key_file" in content:
-        raise SettingsError(f"{path}: api_key and api_key_file cannot be combined")
+        raise SettingsError(f"{path}: api_key and api_key_file cannot be combined: remove one of them")
 
     def beside(name: str) -> Path | None:
         return _paths.full(content[name], path.parent) if name in content else None

@@ -163,7 +163,7 @@ class ChangeStream(EventStream[Change]):
     ) -> None:
         super().__init__(client)
         if after is not None and since is not None:
-            raise _arguments.invalid("after cannot be combined with since")
+            raise _arguments.invalid("after cannot be combined with since: pass only one of these arguments")
         self._after = after
         self._since = None if since is None else _arguments.past_time(since, "since")
         self._filters = {name: _arguments.prefix(value, name) for name, value in filters.items() if value is not None}

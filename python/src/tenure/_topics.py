@@ -38,7 +38,7 @@ class _Topic:
     name: str
     has_begun: Latch[None] = field(default_factory=Latch)
     """Done at the server's first confirmation. Each later one follows a gap."""
-    failure: str = "the server has not confirmed it"
+    failure: str = "the server has not confirmed it in time; try again later"
     is_removed: bool = False
 
     def record_failure(self, error: Exception) -> None:

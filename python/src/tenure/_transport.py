@@ -229,7 +229,7 @@ class Transport:
             raise_if_from_handler(error)
             if isinstance(error, TimeoutError):
                 pool.close()
-                raise UnavailableError(f"{server.url} gave no answer: timed out") from None
+                raise UnavailableError(f"{server.url} gave no answer: timed out; check the server") from None
             pool.record_break(connection)
 
     async def _open(self, server: Server, credentials: Credentials, request: Request) -> EventReader:

@@ -115,7 +115,7 @@ def checked(
         is_template=bool(template),
     )
     if wanted.shared and wanted.permits is not None:
-        raise _arguments.invalid("shared=True cannot be combined with permits")
+        raise _arguments.invalid("shared=True cannot be combined with permits: remove one of them")
     if wanted.weight > (wanted.permits or 1):
         raise _arguments.invalid(f"weight={wanted.weight} needs permits={wanted.weight} or more")
     return wanted

@@ -57,7 +57,7 @@ class Decoder:
         if len(data) < 2:
             return None
         if data[0] & ~_FINAL not in (_CONTINUATION, TEXT, CLOSE, PING, PONG) or data[1] & _MASKED:
-            raise ProtocolError("a frame of the WebSocket is invalid")
+            raise ProtocolError("a frame of the WebSocket is invalid: check any proxy in front of the server")
         begin = {126: 4, 127: 10}.get(data[1], 2)
         end = begin + (data[1] if begin == 2 else int.from_bytes(data[2:begin], "big"))
         if len(self._text) + end > BODY_BYTES_MAX:

@@ -343,7 +343,7 @@ class Subscriber(_Agent):
     def _deliver(self, message: Message) -> None:
         event = SYNC if message.is_gap else message.value
         try:
-            assert self._callback, "initialize() must be called first"
+            assert self._callback, "the driver is not initialized: initialize() must be called first"
             self._callback(event["table"], event["key"], event["action"], event["value"], event["topic"])
         except (KeyboardInterrupt, SystemExit):
             raise

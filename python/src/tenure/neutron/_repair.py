@@ -147,11 +147,11 @@ def _execute(sender: Sender, step: Step) -> None:
         elif action == "delete":
             # It reads Neutron again.
             if sender.send(kind, id) == "absent":
-                log.warning("deleted the %s %s, which Neutron does not have", kind, id)
+                log.warning("deleted the %s %s, which Neutron does not have, from the controller", kind, id)
         elif sender.put(kind, id) == "sent":
             log.info("repaired the %s %s", kind, id)
     except LockHeldError:
-        log.debug("another process works on the %s %s", kind, id)
+        log.debug("another process works on the %s %s, so the repair skips it", kind, id)
     except (UnavailableError, OutcomeUnknownError):
         # Each further object would wait for Tenure, too.
         raise

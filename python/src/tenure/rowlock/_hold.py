@@ -147,7 +147,7 @@ class Hold:
                 return
             found, known = known or self._state(), None
             if found is None:
-                raise ConflictError(f"{self._table.name} has no row {self.id}", code="absent")
+                raise ConflictError(f"the table {self._table.name} has no row {self.id}", code="absent")
             if found != unused:
                 self._check_available(found, request)
                 self.taken_from = found.holder
@@ -177,7 +177,10 @@ class Hold:
             raise self._held(found.holder)
         if request.token not in (None, found.key):
             fields = {"revision": found.key}
-            text = f"the row {self.name} was written by others: its token is {found.key}, not {request.token}"
+            text = (
+                f"the row {self.name} was written by others: its token is {found.key}, not {request.token};"
+                " read the row again"
+            )
             raise ConflictError(text, code="conflict", fields=fields)
 
     def _held(self, holder: str) -> LockHeldError:
@@ -187,7 +190,9 @@ class Hold:
         # It makes sense to wait for a live process only.
         code = {"live": "held", "dead": "orphaned"}.get(state, state)
         advice = ": pass take_over=True to take the row over" if state == "dead" else ""
-        return LockHeldError(f"{self.name} is held by {note or holder}{about}{advice}", code=code, fields=fields)
+        return LockHeldError(
+            f"the row {self.name} is held by {note or holder}{about}{advice}", code=code, fields=fields
+        )
 
     def _is_claimed(self) -> bool:
         return self._claim is not None and self._engine.claims.get(self._claim) is self

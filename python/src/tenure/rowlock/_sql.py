@@ -170,7 +170,9 @@ class Database:
             if isinstance(error, driver.Error) and not is_open:
                 raise lost(f"the database gave no answer: {error}") from error
             if isinstance(error, driver.OperationalError):
-                raise UnavailableError(f"the database rejects the statement for now: {error}") from error
+                raise UnavailableError(
+                    f"the database rejects the statement for now, so try again later: {error}"
+                ) from error
             raise
         if _is_sqlite(driver):
             # It belongs to this thread, and the next one is opened in no time.

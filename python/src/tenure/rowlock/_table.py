@@ -79,9 +79,9 @@ class RowTable:
         self._columns = columns
         for lock_column in (ENGINE_ID, ATOMIC_KEY):
             if lock_column not in columns:
-                raise unfit(f"{name} has no column {lock_column}: run `tenure rowlock migrate`")
+                raise unfit(f"the table {name} has no column {lock_column}: run `tenure rowlock migrate`")
         if id not in columns:
-            raise unfit(f"{name} has no column {id}: pass the name of its ID column as `id` to table()")
+            raise unfit(f"the table {name} has no column {id}: pass the name of its ID column as `id` to table()")
         self._id_kind = _id_kind(columns[id])
         if self._id_kind is None:
             raise unfit(f"the ID column {name}.{id} is {columns[id]}: it must be a whole number or a text")

@@ -6,6 +6,6 @@ public final class ClientClosedException extends TenureException {
 
     /** Public for the stubs of tests. */
     public ClientClosedException() {
-        super("closed", "the client is closed", null);
+        super("closed", "the client is closed; create a new one, or close it later", null);
     }
 }

@@ -31,7 +31,7 @@ final class Failure extends IOException {
     }
 
     static Failure silence() {
-        return new Failure("no response in time", null, true, 0);
+        return new Failure("no response in time from the server", null, true, 0);
     }
 
     /** A proxy can send any status after it has passed on the request. The query of a location may be secret. */

@@ -240,7 +240,7 @@ final class JobRun {
             deadlineNanos -= Math.max(holdNanos - (System.nanoTime() - sentNanos), 0);
         }
         if (stopRequest.getCount() == 0 || Thread.currentThread().isInterrupted()) {
-            throw new LockHeldException("held", claim.name() + " is still held", List.of());
+            throw new LockHeldException("held", "the lock " + claim.name() + " is still held", List.of());
         }
     }
 

@@ -6,6 +6,6 @@ public final class OutcomeUnknownException extends TenureException {
 
     /** Public for the stubs of tests. */
     public OutcomeUnknownException(String problem, Throwable cause) {
-        super("unknown", "the outcome is unknown: " + problem, cause);
+        super("unknown", "the outcome is unknown (a server may have executed the request): " + problem, cause);
     }
 }

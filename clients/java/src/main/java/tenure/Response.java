@@ -197,7 +197,7 @@ final class Response {
             members.add(member);
             steps.add(holder + " has " + member.holds() + " and waits for " + member.waitsFor());
         }
-        return new DeadlockException(String.join(", ", steps), members);
+        return new DeadlockException(String.join(", ", steps) + "; release the outer lock, and retry", members);
     }
 
     private Response part(int statusOfPart, String name) {

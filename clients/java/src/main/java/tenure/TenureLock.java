@@ -140,7 +140,7 @@ public final class TenureLock implements Lock {
     private Hold hold() {
         Hold hold = holds.get(key());
         if (hold == null || !hold.options().covers(options)) {
-            throw new IllegalMonitorStateException("this thread has not locked " + name);
+            throw new IllegalMonitorStateException("this thread has not locked " + name + "; call lock() first");
         }
         return hold;
     }

@@ -6,6 +6,6 @@ public final class UnavailableException extends TenureException {
 
     /** Public for the stubs of tests. */
     public UnavailableException(String problem, Throwable cause) {
-        super("unavailable", "no server is available: " + problem, cause);
+        super("unavailable", "no server is available (it is safe to try again): " + problem, cause);
     }
 }
