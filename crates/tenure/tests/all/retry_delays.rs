@@ -143,6 +143,7 @@ async fn a_claim_pauses_if_its_sessions_keep_ending() {
 #[tokio::test(start_paused = true)]
 async fn an_update_pauses_after_conflicts() {
     let server = Server::start(Disturbance::WriteRow).await;
+    server.other.table::<usize>("counts").create("a", &0).await.unwrap();
     let counts = server.client().await.table::<usize>("counts");
     counts.update("a", |count| count + 1).await.unwrap();
     server.assert_pause(CONFLICT_PAUSE_MIN);
