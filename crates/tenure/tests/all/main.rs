@@ -24,6 +24,7 @@ mod paused;
 mod proxy;
 mod retry_delays;
 mod scripted;
+mod shared_calls;
 mod shared_connection;
 mod stopping;
 mod threads;

@@ -47,7 +47,8 @@ async fn a_server_without_websockets_serves_calls_waits_and_events() {
     assert_eq!(soon(holder.recalled()).await.reason, "please");
     holder.release().await.unwrap();
     soon(waiting).await.unwrap().release().await.unwrap();
-    let requests = (0..50).map(|lock| one.lock(&*format!("b/{lock}")).acquire());
+    // Acquires that may wait would share one call.
+    let requests = (0..50).map(|lock| one.lock(&*format!("b/{lock}")).try_acquire());
     try_join_all(requests).await.unwrap();
     let connections = server.proxy.connections();
     assert!(
