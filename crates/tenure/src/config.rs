@@ -671,7 +671,7 @@ mod tests {
             ("\nkeys = 1", "client.toml: line 2: "),
             ("api_key = \"“hush”\"", "typographic quotes"),
             ("api_key = \"Bearer hush\"", "no blanks"),
-            ("headers.\"ä\" = \"hush\"", "client.toml: headers has a name"),
+            ("headers.\"ä\" = \"hush\"", "client.toml: headers has an invalid header name"),
             ("headers.a = \"hush\\n\"", "control character"),
         ] {
             home.file("client.toml", text);

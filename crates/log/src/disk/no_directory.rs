@@ -62,7 +62,7 @@ mod tests {
     fn error_names_the_directory_and_the_alternatives() {
         assert_eq!(
             NoDirectory::open_read_only(Path::new("locks")).unwrap_err().to_string(),
-            "cannot store locks in locks: a log on disk needs Unix; connect to a server, or use memory:"
+            "cannot store locks in locks: a data directory needs Unix: connect to a server, or use the URL `memory:`"
         );
     }
 }

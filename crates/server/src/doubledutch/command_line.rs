@@ -210,7 +210,7 @@ mod tests {
     #[test]
     fn an_invalid_command_line_is_rejected_with_the_reason() {
         for (line, reason) in [
-            ("", "the first argument is the port"),
+            ("", "the first argument must be the port"),
             ("--no-status-tokens", "the first argument is the port"),
             ("http", "PORT must be a number from 1 to 65535, not `http`"),
             ("0", "PORT must be a number from 1 to 65535, not `0`"),

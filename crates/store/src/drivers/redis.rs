@@ -540,7 +540,7 @@ mod tests {
     fn an_invalid_url_error_suggests_a_fix() {
         for (url, word) in [
             ("redis://a,b", "cluster=1"),
-            ("redis://a/?cluster=1&sentinel=m", "both"),
+            ("redis://a/?cluster=1&sentinel=m", "not be used together"),
             ("redis://a/1?cluster=1", "one database"),
             ("redis://a/zero", "number of a database"),
             ("redis:", "redis://HOST"),
