@@ -71,7 +71,7 @@ pub(crate) struct SupervisedCommand {
     pub(crate) grace: Duration,
     /// Whether the command is stopped when the lock is lost.
     pub(crate) kill: bool,
-    /// Signal for the command when an operator recalls the lock.
+    /// Signal for the command when an operator recalls the lock, that is, asks for its release.
     pub(crate) on_recall: Option<Signal>,
     /// The longest the command may run.
     pub(crate) at_most: Option<Duration>,
@@ -164,6 +164,7 @@ pub(crate) async fn run_with_outcome(
         command: task.command.clone(),
     };
     let launch = Launch { options, environment: environment(&grant, &task) };
+    // 126 is the shell's status for a command that cannot be executed.
     let cannot = |error| Failure::new(Exit::Given(126), explain_spawn_error(&error));
     let watchdog = match Watchdog::start(launch) {
         Ok(watchdog) => watchdog,
@@ -396,7 +397,7 @@ impl Supervisor<'_> {
         });
     }
 
-    /// The command was stopped: it needs the terminal, or the user stopped the job (Ctrl-Z).
+    /// The command was suspended: it needs the terminal, or the user pressed Ctrl-Z.
     fn handle_stop(&mut self, signal: i32) {
         let Some(group) = self.watchdog.group() else { return };
         let wants_terminal = signal == Signal::TTIN.as_raw() || signal == Signal::TTOU.as_raw();
@@ -463,7 +464,7 @@ impl Supervisor<'_> {
             }
             let is_late = matches!(loss.reason, LossReason::Unreachable | LossReason::Expired);
             // The watchdog would have stopped the command in time, so it had ended before; only this process, which was
-            // stopped itself, learned of it late.
+            // frozen, learned of it late.
             if is_late && !self.is_terminated && matches!(ended, CommandEnd::Exited(_)) {
                 // The grant is lost, so this reports the outcome in the background.
                 drop(self.grant.finish(outcome).await);

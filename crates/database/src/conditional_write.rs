@@ -36,7 +36,7 @@ const SETTLE_TIMEOUT: Duration = REQUEST_TIMEOUT.saturating_add(Duration::from_s
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteOutcome {
-    /// It was executed, and no other write followed.
+    /// It was executed, and gave the record this revision.
     Written(Revision),
     /// It was executed, but its revision is not known, and others may have followed: the record must be read again.
     Overwritten,
@@ -53,15 +53,15 @@ pub(crate) struct ConditionalWrite<'a> {
     /// `None` deletes the record.
     pub(crate) value: Option<Bytes>,
     pub(crate) expected: Expected,
-    /// The revision from which the tokens or row revisions in the value were derived, if it has any. The write
+    /// The revision from which the fencing tokens or row revisions in the value were derived, if it has any. The write
     /// conflicts if a failover may have lost later revisions, because those numbers could then repeat.
     pub(crate) floor: Option<u64>,
 }
 
 impl Context {
-    /// Writes until the outcome is known. `authorship_of` inspects the bytes of a changed record for an earlier attempt of
-    /// this write. `on_timeout` is called when callers have waited long enough and need an error; the write
-    /// continues.
+    /// Writes until the outcome is known, or can no longer be found out. `authorship_of` inspects the bytes of a
+    /// changed record for an earlier attempt of this write. `on_timeout` is called when callers have waited long enough
+    /// and need an error; the write continues.
     pub(crate) async fn write(
         &self,
         flows: &Flows,
@@ -69,8 +69,8 @@ impl Context {
         authorship_of: impl Fn(&[u8]) -> Authorship,
         mut on_timeout: impl FnMut(SubmitError),
     ) -> WriteOutcome {
-        // A server finds out by test writes when a full database has room again. A program without a server makes none,
-        // so it must try each write.
+        // A server finds out by test writes when a full database has room again. A program without a server
+        // (`Scope::Own`) makes none, so it must try each write.
         if write.value.is_some() && self.scope == Scope::All && self.health.is_certainly_full() {
             return WriteOutcome::Failed(SubmitError::Unavailable(Unready::StorageFull));
         }

@@ -3,13 +3,15 @@
 //! A driver runs only a limited number of calls at once, and treats all that wait alike. There, a renewal could wait
 //! behind a flood of acquires until its lock has expired. So calls wait here instead. Each needs a *slot*, and there
 //! are only as many slots as the driver serves calls. A fifth of them is reserved for essential work, such as renewals
-//! and releases.
+//! and releases, even while there is none.
 //!
-//! The order is hierarchical weighted round robin (`queue.rs`). Each call belongs to a *flow*, which is one activity of
-//! one API key, and each flow has one of four priorities. A priority takes a fixed number of turns, and then leaves one
-//! to those below it, so none starves. Within a priority, the flows take equal turns. For example, while one API key
-//! has 10,000 acquires waiting, renewals get seven of eight free slots, and an acquire of another API key waits for at
-//! most one of the 10,000 to start.
+//! The order is hierarchical weighted round robin (`queue.rs`). Each call belongs to a *flow*, which is one kind of
+//! work ([`Activity`]), such as renewing or listing, of one API key. Each flow has one of four priorities, from the
+//! highest: renewals and health checks, other essential work, new work such as acquires, and background work. A
+//! priority takes a fixed number of turns, and then leaves one to those below it, so none starves. Within a priority,
+//! the flows take equal turns. For example, while one API key has 10,000 acquires waiting, waiting renewals get the
+//! reserve and seven of eight other slots that become free, and an acquire of another API key waits for at most one of
+//! the 10,000 to start.
 //!
 //! One write of a lock can carry commands of several flows. It waits in all of them, and takes the first slot that it
 //! is offered. This is priority inheritance: a renewal that arrives behind an acquire of the same lock speeds up that
@@ -92,6 +94,7 @@ impl Scheduler {
 
     fn call<'a>(&self, flows: &'a Flows, is_write: bool) -> Call<'a> {
         let number = self.last_number.fetch_add(1, Relaxed);
+        // Within a flow, calls start in order of arrival, but a write takes the place (rank) of the read before it.
         let order = (flows.rank(is_write, number), number);
         let successes = self.successes.load(Relaxed);
         Call { flows, order, deadline: self.runtime.now() + WAIT_MAX, successes }
@@ -113,6 +116,7 @@ impl Scheduler {
     /// Queues the call in each of its flows, also in those that are added meanwhile, and returns the first slot.
     /// `None`: the queues of all these flows are full.
     async fn wait(self: &Arc<Self>, flows: &Flows, order: CallOrder) -> Option<CallSlot> {
+        // `slots` holds only queue positions. The first to start becomes the slot, and the others are dropped.
         let (mut slots, mut starts, mut tried) = (Vec::new(), Vec::new(), 0);
         loop {
             let flow_added = flows.flow_added();

@@ -1,16 +1,16 @@
 //! Sessions: one TTL for all locks of a client, so that one write renews them all.
 //!
-//! Any coordinator must be able to end the session of a dead client, but coordinators cannot compare their clocks. So a
-//! session's record has no deadline. It has the TTL and a heartbeat counter, which each keep-alive raises. A
-//! coordinator that has seen the same count for a whole TTL, by its own clock, marks the record as ended. That write
-//! and a keep-alive are both a compare-and-swap, so if they race, only one succeeds. An ended session stays ended, and
-//! its grants are removed from the records of their locks afterwards.
+//! Any coordinator (the database backend of one process) must be able to end the session of a dead client, but
+//! coordinators cannot compare their clocks. So a session's record has no deadline. It has the TTL and a heartbeat
+//! counter, which each keep-alive raises. A coordinator that has seen the same count for a whole TTL, by its own clock,
+//! marks the record as ended. That write and a keep-alive are both a compare-and-swap, so if they race, only one
+//! succeeds. An ended session stays ended, and its grants are removed from the records of their locks afterwards.
 //!
-//! A session never expires while its client may rely on it: the client's time counts from before the write of a
-//! keep-alive, and an observer's from after it. For example, with a TTL of 10 s, server 1 begins to write the count 8
-//! at second 0, and promises the session until second 10. Server 2 sees that count at second 2, and ends the session at
-//! second 12 at the earliest. Server 2 cannot know how old the count was, so it must write a keep-alive itself before
-//! it promises anything.
+//! If clocks run at nearly the same rate, a session never expires while its client may rely on it: the client's time
+//! counts from before the write of a keep-alive, and an observer's from after it. For example, with a TTL of 10 s,
+//! server 1 begins to write the count 8 at second 0, and promises the session until second 10. Server 2 sees that count
+//! at second 2, and ends the session at second 12 at the earliest. Server 2 cannot know how old the count was, so it
+//! must write a keep-alive itself before it promises anything.
 //!
 //! A restarted server would count the whole TTL again. So servers sometimes store how long a session has been without a
 //! keep-alive. That is a *checkpoint*, and it leaves the counter unchanged.
@@ -123,7 +123,7 @@ impl Sessions {
         self.live.lock().remove(id);
     }
 
-    /// Checks a session's handle. The inner error says how the session ended.
+    /// Checks a session's handle (its ID and secret). The inner error says how the session ended.
     pub(crate) async fn check(
         &self,
         flows: &Flows,

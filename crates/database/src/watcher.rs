@@ -1,9 +1,9 @@
-//! Keeps a server's memory up to date with what all coordinators write to the database.
+//! Keeps a server's memory up to date with what all processes write to the database.
 //!
 //! A server must notice that another one has granted a lock to its waiter, and must end grants whose server has
 //! crashed. It uses list-and-watch, like an informer of Kubernetes: it takes a *cursor* (a position in the database's
 //! changes), lists all records, and follows the changes after that cursor. Each record goes to the cache of locks,
-//! sessions or rows. Each change after the list also goes to the *feed*, which clients read.
+//! sessions or table rows. Each change after the list also goes to the *feed*, which clients read.
 //!
 //! The cursor is taken before the list, so no write falls between the two, but one can arrive twice or out of order. If
 //! the watch reports revision 43 of a lock, and the list then returns 42, the cache keeps 43. The invariant is that all
@@ -64,7 +64,7 @@ const SESSION_CHANGES_DELAY: Duration = Duration::from_millis(20);
 /// Delay before a failed request is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-/// Observes all records and passes changes on to the parts, the feed and the observer.
+/// Observes all records and passes changes on to the caches, the feed and the observer.
 pub(crate) struct Watcher {
     context: Arc<Context>,
     sessions: Arc<Sessions>,
@@ -190,6 +190,7 @@ impl Watcher {
                     self.observe_change(&row).await;
                     progress.advance(row);
                 }
+                // False: the watch failed before the list ended, so changes may be missing.
                 during_list.take_result().is_some()
             };
             let (test_revision, is_complete) = join(list.clone(), watch).await;
@@ -281,7 +282,7 @@ impl Watcher {
             .collect()
     }
 
-    /// Passes a record to the part that it belongs to.
+    /// Passes a record to the cache that it belongs to.
     pub(crate) async fn observe_record(&self, key: &Key, value: Option<Bytes>, revision: Revision) {
         if value.is_none() {
             self.context.maintenance.cancel_deletion(key.clone(), revision.order());

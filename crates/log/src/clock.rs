@@ -2,8 +2,8 @@
 //!
 //! The date cannot serve for this: it can jump, it differs between nodes, and it runs on during an outage, in which no
 //! holder can renew. So the leader continues from the last timestamp in the log, and adds the monotonic time that has
-//! passed in its own term. Logical time never goes back, and never runs faster than that monotonic clock. So a grant
-//! can expire later than its holder expects, but not earlier.
+//! passed in its own Raft term. Logical time never goes back, and never runs faster than that monotonic clock. So, if
+//! clocks run at the same rate, a grant can expire later than its holder expects, but not earlier.
 //!
 //! The clock advances to at most [`STEP_MAX`] beyond the last committed timestamp, and drops the rest of a pause for
 //! good. For example, a grant has 10 s left at logical time 100 s, and the server is suspended for ten minutes. The
@@ -40,8 +40,8 @@ impl LogClock {
         LogClock { base: last, base_clock: clock, last }
     }
 
-    /// The timestamp of a batch that was closed at `clock`, while `committed` is the last applied timestamp. It never
-    /// decreases, and never runs ahead of the monotonic clock.
+    /// The timestamp of a batch (the commands of one entry) that was closed at `clock`, while `committed` is the last
+    /// applied timestamp. It never decreases, and never runs ahead of the monotonic clock.
     pub(crate) fn stamp(&mut self, clock: Duration, committed: Time) -> Time {
         let now = self.base + clock.saturating_sub(self.base_clock);
         let latest = (committed + STEP_MAX).max(self.last);

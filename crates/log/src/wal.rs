@@ -89,8 +89,9 @@ pub(crate) struct Wal {
     allocator: SegmentAllocator,
 }
 
-/// Space at the end of the last segment that a full disk keeps for ticks and purges, at most a quarter of a segment:
-/// without them no snapshot could free space.
+/// Space at the end of the last segment that a full disk keeps for ticks (entries that only advance the time) and
+/// purges (which drop the entries that a snapshot replaces), at most a quarter of a segment: without them no snapshot
+/// could free space.
 const RESERVE_BYTES: u64 = 64 * 1024;
 
 /// The segment that is written to.
@@ -175,7 +176,8 @@ impl Wal {
         self.durable.committed = committed;
     }
 
-    /// Writes a step and syncs it. Returns the number of bytes. Blocks and retries until the disk accepts it.
+    /// Writes a step (a vote, new entries, a truncation or a purge) and syncs it. Returns the number of bytes. Blocks
+    /// and retries until the disk accepts it.
     pub(crate) fn write(&mut self, step: Step<'_>) -> Result<u64, Stopped> {
         let record = Record { committed: self.durable.committed, step };
         let mut buffer = std::mem::take(&mut self.buffer);

@@ -6,8 +6,8 @@
 //!
 //! So a node executes commands only during an *enrollment*, a time-limited membership (a lease, in the usual sense of
 //! that word). It lasts while the *roster*, one row in the shared storage, lists the node. Each node keeps a session of
-//! 3 s alive, and removes the node before it from the roster when that node's session has ended. A node relies on a
-//! keep-alive for only 2 s from its sending, so it stops before another node can remove it.
+//! 3 s alive, and removes its predecessor in the roster when that one's session has ended. A node relies on a
+//! keep-alive for only 2 s from its sending, so it stops confirming commands before another node can remove it.
 //!
 //! A connection belongs to one enrollment, and a command calls [`Enrollment::confirm`] between its read and its write.
 //! The write is conditional on the read, so however late it arrives, it changes no grant from after the enrollment. In

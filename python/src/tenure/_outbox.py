@@ -75,7 +75,10 @@ class Outboxes(NamedTuple):
 
 
 class Submission:
-    """One caller's entry, until the server has decided about it. A subclass makes the requests."""
+    """One caller's entry (its acquire or release), until the server has decided about it.
+
+    The caller sleeps on `mailbox` until it is woken. A subclass makes the requests.
+    """
 
     def __init__(self, outbox: Outbox, key: object, mailbox: Mailbox, is_async: bool) -> None:
         self._outbox, self._key, self._mailbox = outbox, key, mailbox

@@ -11,8 +11,8 @@
 //! is granted at that moment.
 //!
 //! The order has two exceptions. A holder's upgrade from shared to exclusive goes before the queue, which could
-//! otherwise wait for that holder forever. And a waiter whose client has disconnected can be *passed over*: it keeps
-//! its position, but others overtake it until the client returns.
+//! otherwise wait for that holder forever. And a waiter in a session gets no grant while its client is disconnected,
+//! and after a while is *passed over*: it keeps its position, but others overtake it until the client returns.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -72,8 +72,8 @@ impl Machine {
         }
     }
 
-    /// Whether a waiting ticket is first in each of its queues and fits in each of its locks. Excluded are
-    /// tickets that end at this moment, because their grant would end at once and start its delays, and
+    /// Whether a waiting ticket is first in each of its queues and fits in each of its locks. Excluded are tickets that
+    /// end at this moment, because their grant would end at once and could keep the lock unavailable for a delay, and
     /// tickets whose client is disconnected.
     fn is_next_for_all_locks(&self, id: TicketId) -> bool {
         !self.is_about_to_end(id)
@@ -128,14 +128,15 @@ impl Machine {
         if let TicketLife::Own { ttl, expires_at } = &mut ticket.life {
             *expires_at = now + ttl.get();
         }
+        // `cold` has the rarely used fields. Only a ticket that has waited has `wait_until`.
         let was_queued = ticket.cold.as_mut().and_then(|cold| cold.wait_until.take()).is_some();
         let notifies_session = was_queued && ticket.session().is_some();
         self.index_ticket(id);
         for index in 0..parts {
             let name = self.ticket(id).parts.as_slice()[index].name.clone();
             self.record_change(id, &name, Action::Granted, Attribution::default());
-            // Readers of the feed recognize a grant from the queue by a waiting time above zero. A wait that begins and
-            // ends in one batch has taken no time, so it is rounded up.
+            // Readers of the change feed recognize a grant from the queue by a waiting time above zero. A wait that
+            // begins and ends in one batch has taken no time, so it is rounded up.
             if notifies_session && let Some(Change::Lock(change)) = self.applied.changes.last_mut()
             {
                 change.micros = change.micros.max(1);

@@ -23,7 +23,7 @@ use crate::text::LockName;
 /// What the search needs to know about locks. The state machine provides it, and so do the records that were read from
 /// a database.
 pub(super) trait WaitGraph {
-    /// Identifies a ticket or an upgrade.
+    /// Identifies a ticket (a stored request that holds or waits), or a holder's upgrade from shared to exclusive.
     type Id: Clone + Ord;
     type Owner: PartialEq;
 
@@ -116,6 +116,7 @@ impl<G: WaitGraph> CycleSearch<'_, G> {
         name: &LockName,
         claim: Claim,
     ) -> Option<G::Id> {
+        // A claim is how much of the lock the request asks for. `room` is what that leaves for others.
         let room = self.graph.capacity(name)?.saturating_sub(claim.weight());
         for (_, holder) in self.blocking_holders(name, room, wait.upgrading.as_ref()) {
             let owner = self.graph.owner_of(&holder);

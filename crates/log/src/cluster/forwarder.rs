@@ -2,8 +2,8 @@
 //!
 //! A command must be applied at most once, although connections break and leaders change. So each batch has a sequence
 //! number, and is valid for one Raft term only. It is repeated until the leader of that term has accepted it, or the
-//! term is over. The leader's inbox accepts each number once and in order. Batches are pipelined, and after a failure
-//! all that are not yet accepted are sent again (go-back-N).
+//! term is over. The leader accepts each number once and in order. Batches are pipelined, and after a failure all that
+//! are not yet accepted are sent again (go-back-N).
 //!
 //! The leader's acceptance does not mean that a batch is committed. The replies come from this node's own state machine
 //! when it applies the batch, so what a node has acknowledged can also be read there. Until then, the callers wait in
@@ -62,6 +62,7 @@ async fn forward_batches(context: &ClusterContext, stopping: &AtomicBool) {
             stuck = None;
             context.queue().woken().await;
         } else if context.queue().forwarded_for(Instant::now()).is_some() {
+            // The node is stopping, but a forwarded batch still has no result.
             sleep(LEADER_RETRY_DELAY).await;
         } else {
             return;
@@ -182,6 +183,7 @@ async fn send_batches(
     while !unaccepted.is_empty() {
         let has_room = calls.len() < connection.pipelined_calls_max();
         if has_room && let Some(batch) = unaccepted.get(calls.len()) {
+            // The leader accepts `ForwardNext` only if it has accepted the batch before it.
             let request = if calls.is_empty() { Request::Forward } else { Request::ForwardNext };
             let Ok(call) = connection.send(&request(Cow::Borrowed(batch))).await else { return };
             calls.push_back(call);

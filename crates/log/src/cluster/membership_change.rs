@@ -2,8 +2,8 @@
 //!
 //! openraft changes the voters by Raft's joint consensus: a first entry makes every decision need majorities of both
 //! the old and the new voters, and a second entry leaves only the new ones. The first cannot be taken back, so the
-//! cluster would stop if either majority were missing. This file therefore checks beforehand that the voters respond,
-//! and lets a new node catch up as a *learner*, without a vote.
+//! cluster would stop if either majority were missing. This file therefore checks beforehand that both majorities
+//! respond, and lets a new node catch up as a *learner*, without a vote.
 //!
 //! Raft also requires that a voter never forgets its votes and entries. So a member is identified by its node ID and
 //! its *log ID*, the random ID of its data directory. For example, node 3 loses its disk and restarts empty, and the
@@ -156,6 +156,7 @@ impl ClusterContext {
         // Adding it again would send it the log from the beginning.
         if members.get(&id) != Some(&member) {
             let guard = self.changing.lock().await;
+            // `false`: openraft does not wait for the learner to catch up.
             self.write_members(&guard, self.raft.add_learner(id, member, false)).await?;
         }
         let catching_up = async {
@@ -218,7 +219,7 @@ impl ClusterContext {
             if self.is_change_unfinished() {
                 let guard = self.changing.lock().await;
                 // Usually the task that began the change has taken the second step by now. If it is not possible yet,
-                // the loop tries again.
+                // the loop tries again. Adding no voters makes openraft take only that step.
                 let second = ChangeMembers::AddVoterIds(BTreeSet::new());
                 if self.is_change_unfinished() && self.change_members(&guard, second).await.is_ok()
                 {

@@ -11,9 +11,9 @@
 //! the operator to add it. Only if both answer without one does it become the `Founder`.
 //!
 //! [`decide`] is a pure function of the stored state, the setting `peers`, and the *sightings*: what other nodes have
-//! said about themselves in handshakes. `peers` can be outdated, so *callers*, the nodes that connect to this one,
-//! count as well. A node with few peers or with newly restored data waits a moment for them. If `peers` names no member
-//! and no member can reach this node, the other cluster goes unnoticed.
+//! said about themselves in handshakes. `peers` can be outdated, so *callers*, the nodes that connect to this one and
+//! expect a member of their cluster, count as well. A node with few peers or with newly restored data waits a moment
+//! for them. If `peers` names no member and no member can reach this node, the other cluster goes unnoticed.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use super::sightings::{Encounter, Sighting, Sightings};
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::wal::record::{FIRST_NODE, Member};
 
-/// A node with this many `peers`, itself included, relies on their answers and does not wait for callers.
+/// A node with this many `peers`, itself included, relies on their answers and waits for callers only after a restore.
 const SUFFICIENT_PEERS: usize = 3;
 
 /// What a node is to its cluster.
@@ -54,7 +54,7 @@ pub(super) enum StandbyReason {
     /// It has formed a cluster, and was then called by `member` of another cluster, which expects one of its own nodes
     /// at this address.
     SecondCluster { member: u64 },
-    /// The peer `node` belongs to another cluster, which may hold the same locks.
+    /// `node`, a peer or a caller, belongs to another cluster, which may hold the same locks.
     Rival { node: u64, is_serving: bool },
 }
 
@@ -125,6 +125,7 @@ impl Facts<'_> {
 
     fn has_answered(&self, node: u64) -> bool {
         let mut answers = self.sightings.iter().filter(|seen| seen.encounter == Encounter::Peer);
+        // `is_current`: the node has not fallen silent since.
         answers.any(|seen| seen.is_current && seen.info.node == node)
     }
 
@@ -153,8 +154,8 @@ impl Facts<'_> {
         if of_own_cluster.any(|seen| self.has_later_list(seen)) {
             return Some(StandbyReason::OldData);
         }
-        // A founder uses its log ID as the cluster ID, and is listed with an address. A single or restored node gets an
-        // address only together with a random cluster ID.
+        // Only a founder has both its log ID as the cluster ID, and an address (`peer`). A single or restored node has
+        // no address until it invites others, and then it takes a random cluster ID.
         let has_founded = listed.cluster == self.own.log && !listed.peer.is_empty();
         let is_caller = |seen: &&Sighting| matches!(seen.encounter, Encounter::Caller { .. });
         if has_founded && let Some(seen) = self.of_other_clusters().find(is_caller) {
@@ -170,12 +171,14 @@ impl Facts<'_> {
     }
 
     fn has_later_list(&self, seen: &Sighting) -> bool {
+        // `members_from` is the log entry that set a node's member list.
         seen.info.members_from > self.own.members_from
     }
 
     fn of_other_clusters(&self) -> impl Iterator<Item = &Sighting> {
         self.sightings.iter().filter(|Sighting { info, .. }| {
-            // A member that is catching up may still have this cluster's earlier id.
+            // The cluster ID changes when a single node invites others. A member that is still replaying the log may
+            // report the earlier one.
             let is_member = self.members.get(&info.node).is_some_and(|known| known.log == info.log);
             info.cluster.is_some() && info.cluster != self.own.cluster && !is_member
         })
@@ -186,12 +189,16 @@ impl Facts<'_> {
     fn is_rival(&self, seen: &Sighting) -> bool {
         match seen.encounter {
             _ if !seen.is_current => false,
+            // The peer's cluster may only lack a majority for now, so this node does not begin to serve beside it.
             Encounter::Peer => seen.info.is_serving || !self.has_served,
             Encounter::Caller { expected_log } => {
                 let has_grown_from_this_log =
                     expected_log == self.own.log && self.has_later_list(seen);
+                // The caller's cluster grants locks now, or may be the one that the backup came from, or has grown from
+                // a later state of this node's data.
                 seen.info.is_serving || self.is_newly_restored() || has_grown_from_this_log
             }
+            // Neither an answer from `peers` nor a caller, such as a node that only tries this address.
             Encounter::Other => false,
         }
     }

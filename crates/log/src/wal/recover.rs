@@ -10,8 +10,8 @@
 //!
 //! Frames are stored in files called *segments*, and the header of each says where the previous one ends. Recovery
 //! follows these links back from the newest header, and then replays this *chain* forwards. Three more checks find lost
-//! data: the newest segment that the identity file names must exist, each segment must have the size that its header
-//! states, and all entries before the oldest segment must have been *purged*, that is, replaced by a snapshot.
+//! data: the newest segment that the identity file `log.id` names must exist, each segment must have the size that its
+//! header states, and all entries before the oldest segment must have been *purged*, that is, replaced by a snapshot.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -263,6 +263,7 @@ impl Reader<'_> {
                 format!("frame {sequence} is invalid, but there is a valid one at byte {later}");
             return Err(self.damaged(number, offset, why));
         }
+        // Each frame begins with these bytes.
         if bytes.get(offset..).is_some_and(|rest| rest.starts_with(b"TnFr")) {
             let why = "an interrupted write that was never acknowledged";
             tracing::warn!(event = "log_tail_dropped", segment = number, offset, why);

@@ -5,10 +5,10 @@
 //! what was read, and makes one [`Change`] for each grant that differs. Only the net effect counts: a new key is an
 //! acquire, a deleted key a release, a new TTL a renewal or shortening, and a new value an amendment.
 //!
-//! No lock is reserved meanwhile. This is optimistic concurrency control: a change carries as its condition what the
-//! commands have relied on, and if that is no longer true, they run again. The usual condition is the grant's *lease*,
-//! which changes with the holder and with the value, but not with a renewal. So a new TTL also requires the old
-//! deadline (`if_expires_at`) if it shortens the grant, if the script has read the TTL, or if the key is under `WATCH`.
+//! No lock is reserved meanwhile. This is optimistic concurrency control: a change carries a condition on what was
+//! read, and if that is no longer true, the commands run again. The usual condition is the grant's *lease*, a random ID
+//! that changes with the holder and with the value, but not with a renewal. So a new TTL also requires the old deadline
+//! (`if_expires_at`) if it shortens the grant, if the script has read the TTL, or if the key is under `WATCH`.
 //!
 //! For example, a key has 10 s left. A script that compares its value and sets the TTL to 30 s becomes `Renew`, which a
 //! concurrent renewal does not disturb. One that adds 20 s to the result of `PTTL` becomes `RenewIf`, because such a
@@ -25,7 +25,8 @@ use super::{Key, Transaction, Write};
 use crate::error::Error;
 use crate::keys::{Grant, LatchId, NO_TTL, Value};
 
-/// One command of the service. It fails if its locks are not as they were read.
+/// One command of the service. An acquire requires a free lock. The others require the lease that was read, and the
+/// deadline only if they have `if_expires_at`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     /// The locks of the grant. There are several only if an earlier version of Tenure has acquired them together.
@@ -60,7 +61,8 @@ pub(crate) enum Action {
         if_expires_at: Time,
     },
     Release {
-        /// The hash of the key in which Redisson records this unlock, so that it can recognize a repetition.
+        /// The hash of the key (the *latch*) in which Redisson, a Java client of Redis, records this unlock to
+        /// recognize a repetition.
         latch: Option<LatchId>,
     },
 }
@@ -79,8 +81,8 @@ impl Change {
             ));
         }
         if let Action::Renew { .. } = self.action {
-            // `Renew` has no condition on the deadline, but `action` may have one, so it replaces `Renew`. Its lock
-            // goes first, because the service compares the deadline of the first name.
+            // Keep `action`, which may have a condition on the deadline; `Renew` has none. `name` goes first, because
+            // the service compares the deadline of the first name.
             self.names.insert(0, name);
             self.action = action;
         } else {
@@ -97,6 +99,7 @@ impl Transaction {
         for key in self.keys.iter().filter(|key| key.is_changed()) {
             let grant = key.stored.as_ref().and_then(|entry| entry.grant);
             let (lease, action) = (grant.map(|it| it.lease), key.action(grant, self.new_latch)?);
+            // `PUBLISH` is supported for waking waiters, and an acquire frees nothing for them.
             if lease.is_none() && !self.messages.is_empty() {
                 return Err(Error::unsupported(
                     "a script or transaction that acquires a lock must not PUBLISH; send \
@@ -153,6 +156,7 @@ impl Key {
                 false => Ok(Action::Release { latch }),
             };
         };
+        // `Some(NO_TTL)` is a key without expiry, which gets the longest TTL. `None` keeps the stored deadline.
         if matches!(value, Value::SortedSet(_)) && *ttl == Some(NO_TTL) {
             return Err(Error::unsupported(
                 "a sorted set needs a TTL; set one with PEXPIRE in the same script or transaction",
@@ -161,6 +165,8 @@ impl Key {
         let Some(Grant { expires_at: if_expires_at, expires_in, .. }) = grant else {
             return Ok(Action::Acquire { value: value.encode()?, ttl: ttl.unwrap_or(NO_TTL) });
         };
+        // Only a new TTL can require the deadline. So with a delete, or a new value alone, `WATCH` can miss a
+        // concurrent renewal, as `docs/reference/redis-port.md` says.
         let needs_deadline = self.was_stored_ttl_read || self.is_watched;
         let has_same_value = self.stored.as_ref().is_some_and(|stored| stored.value == *value);
         let amend = |ttl| Ok(Action::Amend { value: value.encode()?, ttl });

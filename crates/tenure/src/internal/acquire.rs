@@ -7,8 +7,9 @@
 //!
 //! The request ID is an *idempotency key*: the server answers a repeated request with the same grant or place in the
 //! queue. [`PendingRequests`] is a *drop guard*, which cancels the request in the background unless it is *settled*
-//! first. There are three levels. A call (`Acquisition::run`) takes a new ID only if the old request was refused or has
-//! ended. A request (`Acquisition::request`) has one ID and one guard. Its [`attempts`] repeat it after failures.
+//! first: marked as one of the other two cases. There are three levels. A call (`Acquisition::run`) takes a new ID only
+//! if the old request was refused or has ended. A request (`Acquisition::request`) has one ID and one guard. Its
+//! [`attempts`] repeat it after failures.
 //!
 //! For example, the server grants a lock, and the response is lost. The next attempt has the same ID, and gets that
 //! grant. If the caller drops its future instead, the guard sends a release with that ID, which frees the lock.
@@ -116,7 +117,8 @@ struct Acquisition {
     lifetime: Lifetime,
     began: Moment,
     wait: Option<Duration>,
-    /// Its place among this client's callers of the same lock. `None`: it does not use the session's wait.
+    /// Its place among this client's callers of the same lock. `None`: it does not wait through the session's shared
+    /// long poll.
     position: Option<Position>,
     /// Why it had to wait, when the server last said so.
     held: Option<Held>,
@@ -239,7 +241,7 @@ fn lock_names(body: &AcquireRequest) -> impl Iterator<Item = &LockName> {
     body.name.iter().chain(body.locks.iter().flatten().map(|wanted| &wanted.name))
 }
 
-/// Whether the server is too old to know the field `under`.
+/// Whether the server is too old to know the field `under`, which names outer locks for deadlock detection.
 fn is_under_unknown(failure: &Failure) -> bool {
     let Failure::Refused(refusal) = failure else { return false };
     refusal.code == Code::BadRequest && refusal.field.as_deref() == Some("under")

@@ -1,7 +1,8 @@
 //! The life of a lease, as a state machine without I/O.
 //!
-//! A lease is the server's promise to keep grants for a TTL, which renewals extend. A session is a lease with any
-//! number of grants; a grant with its own TTL is a lease with one. Each grant is in one phase:
+//! Here a lease is not a grant's secret, but the server's promise to keep grants for a TTL, which renewals extend. A
+//! session is a lease with any number of grants; a grant with its own TTL is a lease with one. Each grant is in one
+//! phase:
 //!
 //! ```text
 //! held ──► releasing ──► released
@@ -12,7 +13,7 @@
 //! The last two are final. In particular, a renewal that is answered after the validity has ended does not bring a grant
 //! back: the program may have been told that it is lost. An upgrade changes the tokens of a grant and nothing else.
 //!
-//! The invariant is that the program learns of a loss before the server lets the lease expire, even without a network.
+//! The invariant is that a grant counts as lost here before the server lets the lease expire, even without a network.
 //! So the [`Validity`] counts from when a renewal was sent, and grants are lost a *grace* before its end, which gives
 //! their work time to stop. For example, a renewal is sent at 0 s, and its answer at 2 s promises 20 s. With a grace of
 //! 5 s and no further answer, the grants are lost just before 15 s, although the server keeps them until 20 s or later.
@@ -39,7 +40,8 @@ use crate::internal::retry::Backoff;
 use crate::recall::Recall;
 use crate::stop::Stop;
 
-/// Losses, and as many recalls, that are remembered for grants whose answers are still on their way.
+/// Losses, and as many recalls (requests to release), that are remembered for grants whose answers are still on their
+/// way.
 const RECENT_LOSSES_MAX: usize = 256;
 /// Longest delay before the next attempt if a renewal is overdue.
 const OVERDUE_DELAY_MAX: Duration = Duration::from_millis(500);

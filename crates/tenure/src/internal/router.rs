@@ -82,7 +82,7 @@ impl Router {
     }
 
     /// Sends a call on the current route, and on others as its kind allows. `late`: when a renewal or read is sent on
-    /// the next route, too, and when probes begin for a session's wait.
+    /// the next route, too, and when probes begin for a session's long poll.
     pub(crate) async fn send<C: Call>(
         &self,
         call: &C,
@@ -139,6 +139,7 @@ impl Router {
                     let attempt = |connection: Arc<Connection>| -> BoxFuture<'_, _> {
                         Box::pin(async move { connection.call(&GetReady()).await.map(drop) })
                     };
+                    // A probe renews nothing, but is hedged like a renewal.
                     let probe = self.route(CallKind::Renewal, LATE, &attempt);
                     // The result does not matter: `route` moves the client if another route answers first.
                     let _ = self.runtime.until(now + LATE * HEDGES_MAX as u32, probe).await;

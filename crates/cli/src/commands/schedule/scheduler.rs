@@ -1,13 +1,13 @@
 //! The loop of `tenure schedule`: wait, start, run. The server decides about catching up, retries and reruns.
 //!
 //! Several machines run this loop for one job, and their clocks may differ. So none of them has a timer for the job.
-//! Each sends a *long poll*, which the server answers when the job is due, and then asks to start it. The server grants
-//! the run to one of them.
+//! Each sends a *long poll* (a *wait*), which the server answers when the job is due, and then asks to start it. The
+//! server grants the run to one of them.
 //!
-//! Each answer to a poll has a *cursor*, which the next poll sends back to say what has been handled. The cursor
-//! advances only after the start was granted or skipped, so an error cannot make this loop miss a run. For example, the
-//! job is due at 03:00, and the server restarts between the poll and the start. The next poll has the old cursor,
-//! learns again that the job is due, and the start is repeated.
+//! Each answer to a poll has a *cursor*, which the next poll sends back to say what has been handled. If the job is
+//! due, the cursor advances only after the start was granted or skipped, so an error cannot make this loop miss a run.
+//! For example, the job is due at 03:00, and the server restarts between the poll and the start. The next poll has the
+//! old cursor, learns again that the job is due, and the start is repeated.
 //!
 //! Until the server has accepted the job once, a rejected key or a wrong URL ends the program, so that the user sees
 //! the mistake. Later the same errors are reported and retried, because nobody may be there to start it again.
@@ -244,7 +244,7 @@ impl Scheduler<'_> {
         let failure = failure_of(error);
         let Some(delay) = delay else { return Err(failure) };
         let problem = failure.message().unwrap_or_default();
-        // The journal reports outages by itself.
+        // The journal, which prints this loop's messages, reports outages by itself.
         if !is_outage && self.problem.as_deref() != Some(problem) {
             self.journal.warn(&format!("{problem}; trying again"));
         }

@@ -1,4 +1,5 @@
-//! What a coordinator keeps of one lock: the last state of its record, waiting commands and connected clients.
+//! What a *coordinator* (the database backend of one process) keeps of one lock: the last state of its record, waiting
+//! commands and connected clients.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -123,8 +124,8 @@ pub(crate) struct EntryState {
     pub(crate) summary: RecordSummary,
     pub(crate) deadlines: ObservedDeadlines,
     pub(crate) pending: PendingQueue<PendingCommand>,
-    /// The scheduler's flows in which the calls of the running worker wait. A new command adds its own flow, so that an
-    /// urgent one speeds up the batch before it.
+    /// The scheduler's flows (queues) in which the calls of the running worker wait. A new command adds its own flow,
+    /// so that an urgent one speeds up the batch before it.
     flows: Option<Arc<Flows>>,
     /// How many resyncs (lists of all records) had begun when the record was last seen. A lock that a resync has not
     /// seen is read again.
@@ -239,7 +240,7 @@ impl LockEntry {
         (generation, receiver)
     }
 
-    /// Records that a grant was delivered. Returns the number of the connection; earlier ones can no longer release
+    /// Records that a grant was delivered. Returns the generation of the connection; earlier ones can no longer release
     /// the grant.
     pub(crate) fn mark_delivered(&self, ticket: TicketId) -> u64 {
         let mut state = self.state.lock();

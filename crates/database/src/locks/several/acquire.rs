@@ -2,7 +2,8 @@
 //!
 //! This is a saga: the locks are acquired one after the other, and if one is refused, the earlier ones are released
 //! (*undone*). All requests use the order of the names (lock ordering), so two of them cannot wait for each other. The
-//! client is told of a grant only when all locks are held, but others can see a part of them held before.
+//! client is told of a grant only when all locks are held, but others can see a part of them held before. All locks
+//! share one *lease*, the secret that renews and releases the grant.
 //!
 //! For example, a request for `b` and `a` gets `a`, and finds `b` held. The client is told that it is queued. A task
 //! waits for `b`, and keeps renewing `a` unless a session does that. If the wait times out, it releases `a`. If it gets
@@ -41,7 +42,7 @@ const UNDO_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 struct MultiLockAcquire {
     request: Acquire,
-    /// Whether the client chose the request id. Then it can repeat the request, also at another coordinator.
+    /// Whether the client chose the request id. Then it can repeat the request, also at another server.
     is_named: bool,
     /// The random number that tells this attempt from others of the same request.
     attempt: u64,
@@ -78,6 +79,7 @@ impl Locks {
         let acquire = MultiLockAcquire {
             request,
             is_named,
+            // The record uses the top bit to mark the lock as delivered.
             attempt: self.context.runtime.random() >> 1,
             names: names.into(),
             granted: None,
@@ -130,14 +132,14 @@ impl Locks {
         Acquire { request: RequestName::Client(id), ..acquire }
     }
 
-    /// Acquires the locks from index `from` on. `Err`: the lock at this index must be waited for.
+    /// Acquires the locks from index `from` on. The inner `Err`: the lock at this index must be waited for.
     async fn acquire_from(
         self: &Arc<Self>,
         acquire: &mut MultiLockAcquire,
         from: usize,
     ) -> Result<Result<Answer, (usize, Reply)>, SubmitError> {
-        // A Redis client that repeats its request elsewhere finds its value in all keys, and begins to work. So nothing is
-        // undone once the last lock may have been written.
+        // A Redis client that repeats its request elsewhere finds its value in all keys, and begins to work. So neither
+        // an unknown outcome at the last lock nor a failed final renewal undoes its request.
         let is_of_redis = is_redis_lease(&acquire.lease());
         for index in from..acquire.names.len() {
             let part = acquire.part(index, self.context.now());
@@ -276,7 +278,8 @@ impl Locks {
                     (index, outcome) = (next, more);
                     continue;
                 }
-                // The outcome may be unknown. A client that repeats the request gets the result.
+                // The outcome may be unknown. `Superseded` ends the wait without a result, which the client gets by
+                // repeating the request.
                 Err(_) => return drop(sender.send(Err(Superseded))),
                 Ok(_) => Settled::Refused(Box::new(cancelled())),
             };
@@ -316,6 +319,7 @@ impl Locks {
         let mut result = Ok(());
         for name in names {
             let step = Some(MultiLockStep::Undo(attempt));
+            // A step travels with a command, and `Tick` is the one that only advances the time.
             if self.submit_step(name, Command::Tick, step).await.is_err() {
                 result = Err(SubmitError::Unknown);
             }
@@ -399,6 +403,7 @@ impl MultiLockAcquire {
             granted.waited = waited + now.since(then);
         }
         granted.expires_at = granted.now + self.valid_until.since(now);
+        // With zero, this only checks that time is left.
         age_answer(Answer::Granted(Box::new(granted)), Duration::ZERO)
     }
 

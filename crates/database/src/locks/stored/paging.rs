@@ -111,6 +111,7 @@ impl Locks {
         partial: RecordSnapshot,
         absent: &[PageId],
     ) -> Result<(), CallError> {
+        // A stale read can miss a page. Deleting it "if absent" changes nothing, but conflicts if the page exists.
         for id in absent.iter().filter(|_| self.context.reads_may_be_stale) {
             if self.context.write_once(flows, &id.key(), None, Expected::Absent).await?
                 == Written::Conflict

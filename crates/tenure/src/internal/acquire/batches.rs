@@ -6,8 +6,8 @@
 //! trips. The requests for other locks that are ready at the same time share that call, too.
 //!
 //! Each caller takes a numbered [`Position`] when it asks for the lock, as in a *ticket lock*, and keeps it until the
-//! server has queued its request or its call ends. A request is sent only together with those of all earlier positions.
-//! Once the server has queued it, its place is fixed there, and it can be repeated in any order.
+//! server has queued its request or the caller stops trying. A request is sent only together with those of all earlier
+//! positions. Once the server has queued it, its place is fixed there, and it can be repeated in any order.
 //!
 //! For example, A's request is in flight when B and C ask for the same lock. It fails, and A pauses. B and C are ready,
 //! but A still has the first position, so they wait. When A tries again, one call carries A, B and C in this order.
@@ -30,7 +30,7 @@ pub(super) struct Position {
     name: LockName,
     /// `None`: later callers do not wait for this one any more.
     number: Option<u64>,
-    /// See [`Unsent::has_failed`].
+    /// Whether an attempt has failed. The lock may be slow, so its retries share no call with other locks.
     pub(super) has_failed: bool,
 }
 
@@ -44,7 +44,7 @@ impl Position {
         Position { client, name, number: Some(number), has_failed: false }
     }
 
-    /// Sends a request once. Its names have the URL's prefix.
+    /// Sends a request once. If the client's URL sets a prefix for lock names, the names in `body` already have it.
     pub(super) async fn send(&self, session: SessionHandle, body: AcquireRequest) -> Reply {
         let (reply, replied) = oneshot::channel();
         let unsent = Unsent { session, body, reply, has_failed: self.has_failed };
@@ -80,6 +80,7 @@ fn update<T>(client: &Arc<Client>, name: &LockName, change: impl FnOnce(&mut Bac
     if backlog.is_ready() {
         backlog.is_sending = true;
         drop(backlogs);
+        // The outbox collects the locks that are ready. True: it was empty, so no task is about to take them.
         if client.batches.outbox.add(name.clone()) {
             client.runtime.spawn(Box::pin(send_ready(client.clone())));
         }
@@ -90,6 +91,7 @@ fn update<T>(client: &Arc<Client>, name: &LockName, change: impl FnOnce(&mut Bac
 }
 
 async fn send_ready(client: Arc<Client>) {
+    // This permit is a soft limit: with a few calls in flight, the next waits briefly, so that more locks join it.
     let (names, _permit) = client.batches.outbox.take(&*client.runtime).await;
     let taken = names.into_iter().map(|name| {
         let requests = update(&client, &name, Backlog::take_next);
@@ -99,20 +101,23 @@ async fn send_ready(client: Arc<Client>) {
 }
 
 async fn send_batch(client: &Arc<Client>, mut batch: Batch) {
+    // This permit is the hard limit on calls in flight.
     let _permit = client.batches.permits.acquire().await;
     batch.requests.retain(|request| !request.reply.is_closed());
     if let Some(session) = batch.session() {
         let (bodies, replies): (_, Vec<_>) =
             batch.requests.into_iter().map(|it| (it.body, it.reply)).unzip();
+        // `is_independent` lets the server respond without the results of slow locks, which would delay the others.
         let (body, is_independent) =
             (SessionAcquireRequest::new(session, bodies), batch.names.len() > 1);
         let (call, sent) =
             (AcquireInSession { id: session.id, body, is_independent }, client.now());
+        // `LATE`, the delay before a read is also sent elsewhere, has no effect on this kind of call.
         let answer = client.send_in_background(&call, LATE).await;
         let mut results = answer.map(|answer| answer.results.into_iter());
         for reply in replies {
             let result = results.as_mut().map(Iterator::next).map_err(|failure| failure.clone());
-            // A caller that has left cancels its request.
+            // If the caller has left, its `PendingRequests` cancels the request, which releases an unread grant.
             let _unread = reply.send((result.and_then(into_grant), sent));
         }
     }
