@@ -45,7 +45,8 @@ impl Server {
         let mut addresses = with_port
             .to_socket_addrs()
             .map_err(|_| wrong("its host or port is invalid, or the host cannot be resolved"))?;
-        let address = addresses.next().ok_or_else(|| wrong("the host has no address"))?;
+        let address =
+            addresses.next().ok_or_else(|| wrong("its host name resolves to no IP address"))?;
         let mut headers = HeaderMap::new();
         headers.insert(HOST, host.parse().map_err(|_| wrong("the host is not valid"))?);
         if let Some(key) = &options.api_key {

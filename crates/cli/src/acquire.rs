@@ -305,7 +305,7 @@ fn not_acquired(names: &[LockName], error: AcquireError, options: &AcquireOption
         ),
         AcquireError::AlreadyHeld { token } => Failure::new(
             conflict,
-            format!("{missing}: this owner holds it already (token {token})"),
+            format!("{missing}: this owner holds it already (token {token}); release it first"),
         ),
         AcquireError::CapacityMismatch { .. } if options.mode.any => Failure::usage(format!(
             "one of {all} is in use as a semaphore (the members of a pool must be plain locks)"

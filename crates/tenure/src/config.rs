@@ -327,7 +327,10 @@ fn from_file(path: &Path, text: &str, given: &Settings) -> Result<FoundSettings,
     let beside = |written: PathBuf| resolver.full(&written);
     let api_key = match (file.api_key, file.api_key_file) {
         (Some(_), Some(_)) => {
-            return Err(wrong(path, "api_key and api_key_file cannot be combined"));
+            return Err(wrong(
+                path,
+                "api_key and api_key_file cannot be combined: remove one of them",
+            ));
         }
         (Some(key), None) => {
             Some(ApiKey::parse(&key).map_err(|why| wrong(path, &format!("api_key {why}")))?)

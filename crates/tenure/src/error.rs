@@ -17,7 +17,7 @@ pub enum Error {
     #[error("the session has ended: {0}")]
     SessionEnded(SessionEnd),
     /// The call was not executed: the backend could not be reached, or cannot serve.
-    #[error("unavailable: {why}")]
+    #[error("the server or database is unavailable: {why}")]
     Unavailable {
         /// When to try again; zero: unknown.
         retry_after: Duration,
@@ -27,7 +27,9 @@ pub enum Error {
     /// The call may have been executed. The library gives up a request with an id in the background, and
     /// [`Tenure::forget`](crate::Tenure::forget) waits for that. Without an id, check the state before you repeat the
     /// call.
-    #[error("the outcome of the request is unknown: {why}")]
+    #[error(
+        "the outcome of the request is unknown: {why} (check whether it took effect before you repeat it)"
+    )]
     Unknown {
         /// The id of the request, if it had one.
         request_id: Option<RequestId>,
@@ -125,8 +127,10 @@ const UNKNOWN: &str =
 impl fmt::Display for SessionEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SessionEnd::Expired => f.write_str("it expired"),
-            SessionEnd::Closed => f.write_str("it was closed"),
+            SessionEnd::Expired => f.write_str(
+                "it expired, because no keep-alive reached the server in time; its locks are lost",
+            ),
+            SessionEnd::Closed => f.write_str("it was closed by its own client"),
             SessionEnd::Broken(force) => write!(f, "it was ended by {force}"),
             SessionEnd::Unknown => f.write_str(UNKNOWN),
         }
@@ -166,13 +170,17 @@ impl fmt::Display for Force {
 #[non_exhaustive]
 pub enum AcquireError {
     /// The lock did not become free in time.
-    #[error("timed out: {0}")]
+    #[error("the wait for the lock timed out: {0}")]
     TimedOut(Held),
     /// Waiting would never end, because each of these owners waits for the next one.
-    #[error("waiting would be a deadlock: {0}")]
+    #[error(
+        "waiting would be a deadlock: {0} (release your locks and try again; acquire them in the same order everywhere)"
+    )]
     Deadlock(Cycle),
     /// This owner already holds the lock.
-    #[error("this owner already holds the lock (token {token})")]
+    #[error(
+        "this owner already holds the lock (token {token}): use that grant, or release it first"
+    )]
     AlreadyHeld {
         /// The token of its grant.
         token: Token,

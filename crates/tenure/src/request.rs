@@ -272,7 +272,7 @@ impl<'a> Request<'a> {
             (self.params?, self.client.clone());
         let lifetime = match (&session, body.ttl) {
             (Some(_), Some(_)) => {
-                return Err(Refusal::field("ttl", "cannot be combined with a session").into());
+                return Err(Refusal::field("ttl", "cannot be combined with a session, which has its own TTL: leave one of them out").into());
             }
             (Some(session), None) => Lifetime::Session(session.state()),
             (None, Some(ttl)) => Lifetime::Ttl(ttl.get()),

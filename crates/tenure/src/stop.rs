@@ -20,10 +20,10 @@ pub enum Stop {
         cause: Option<String>,
     },
     /// An operator requests its release.
-    #[error("the lock is recalled: {}", .0.reason)]
+    #[error("the lock is recalled: {} (an operator asks you to stop the work and release it)", .0.reason)]
     Recalled(Recall),
     /// The program closes the connection or the session.
-    #[error("the session is being closed")]
+    #[error("the session is being closed by this program: stop the work and release the lock")]
     Closed,
     /// Work under an outer lock has to stop.
     #[error("work under the outer lock `{name}` has to stop: {stop}")]

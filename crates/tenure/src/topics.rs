@@ -110,7 +110,9 @@ pub enum PublishError {
     #[error("nothing was published: {0}")]
     NotPublished(#[from] Error),
     /// It may have been published. If you publish it again, it may be received twice.
-    #[error("the message may have been published: {why}")]
+    #[error(
+        "the message may have been published: {why} (if you publish it again, it may arrive twice)"
+    )]
     Unknown {
         /// Why the outcome is unknown.
         why: String,

@@ -135,7 +135,7 @@ async fn confirm_break(
     if terminal::confirm(&format!("{} {is}. Break it?", clean(name.as_str())))? {
         return Ok(meant);
     }
-    Err(Failure::new(Exit::No, "nothing was broken"))
+    Err(Failure::new(Exit::No, "not confirmed, so nothing was broken"))
 }
 
 /// The grant with this token, which exists, and a description of its holder.

@@ -89,7 +89,7 @@ impl Start {
             }
             Some(stored) if stored > since => {
                 output::print_message(&format!(
-                    "--since is too early: changes are stored since {}",
+                    "--since is too early: changes are stored since {}, so earlier ones are not shown",
                     local_time::format(stored)
                 ));
             }

@@ -39,6 +39,13 @@ pub(crate) fn run(arguments: GuardCommand, global: &Global) -> Result<(), Failur
 /// Runs a future to its end.
 fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = Builder::new_multi_thread().enable_all().build();
-    let cannot = |error| Failure::new(Exit::Unavailable, format!("cannot start threads: {error}"));
+    let cannot = |error| {
+        Failure::new(
+            Exit::Unavailable,
+            format!(
+                "cannot start threads: {error} (check the limits on processes and open files: ulimit -a)"
+            ),
+        )
+    };
     runtime.map_err(cannot)?.block_on(work)
 }

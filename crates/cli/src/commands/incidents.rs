@@ -70,7 +70,9 @@ pub(crate) fn run(arguments: IncidentsArgs, global: &Global) -> Result<(), Failu
         }
         found.incidents.iter().try_for_each(|incident| show(incident, out))?;
         if found.incomplete {
-            out.print_hint("some may be missing: there were more than the server stores")?;
+            out.print_hint(
+                "some incidents may be missing: there were more than the server stores",
+            )?;
         }
         match (found.incidents.is_empty(), found.next) {
             (true, _) => out.print_hint("no incident was found"),

@@ -230,7 +230,7 @@ async fn remove(admin: Admin<'_>, arguments: RemoveArgs, out: &Output) -> Result
             Err(Failure::new(
                 Exit::No,
                 format!(
-                    "{count} of {all} jobs were not removed because they were running or missing, such as {name}"
+                    "{count} of {all} jobs were not removed because they were running or missing, such as {name} (see: tenure jobs)"
                 ),
             ))
         }

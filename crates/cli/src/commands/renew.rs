@@ -43,7 +43,9 @@ pub(crate) fn run(arguments: RenewArgs, global: &Global) -> Result<(), Failure> 
             let by = recall.by.as_ref().map(|by| by.as_str());
             let recalled =
                 messages::describe_recall(recall.within.get(), by, recall.reason.as_str());
-            crate::output::print_message(&format!("release requested {recalled}"));
+            crate::output::print_message(&format!(
+                "release requested {recalled} (finish the work, then run: tenure release)"
+            ));
         }
         if out.quiet {
             return Ok(());

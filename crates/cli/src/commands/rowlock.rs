@@ -284,7 +284,7 @@ async fn recover(database: &Database, args: Recover, out: &Output) -> Result<(),
         if !out.quiet {
             let engines = count(engines, "engine");
             print_message(&format!(
-                "waiting {} for heartbeats of {engines}",
+                "waiting {} for heartbeats of {engines}, to see whether any has died",
                 format_duration(takes)
             ));
         }
@@ -304,9 +304,12 @@ async fn recover(database: &Database, args: Recover, out: &Output) -> Result<(),
             }
             Ok(())
         }
-        Some(only) if recovered.alive.contains(only) => {
-            Err(Failure::new(Exit::No, format!("{only} is alive: its rows stay locked")))
-        }
+        Some(only) if recovered.alive.contains(only) => Err(Failure::new(
+            Exit::No,
+            format!(
+                "engine {only} is alive: its rows stay locked (let its process finish, or stop it and run this command again)"
+            ),
+        )),
         Some(only) if recovered.dead.contains(only) || args.force => Ok(()),
         Some(only) => {
             let rows = unregistered_holders(database).await?.remove(only).unwrap_or_default();
@@ -323,7 +326,7 @@ fn report(recovered: &Recovered, out: &Output) -> Result<(), Failure> {
         let holder = row.holder.as_ref().map_or("", EngineId::as_str);
         out.cells(&["freed".into(), table.into(), Cell::new(&row.id, Style::Strong)])?;
         if out.verbose {
-            print_message(&format!("it was held by {}", clean(holder)));
+            print_message(&format!("the freed row was held by engine {}", clean(holder)));
         }
     }
     if !out.quiet {
@@ -350,12 +353,14 @@ async fn unregistered_holders(database: &Database) -> Result<BTreeMap<EngineId, 
 fn not_registered(engine: &EngineId, rows: usize) -> String {
     let name = clean(engine.as_str());
     if rows == 0 {
-        return format!("no engine {name} is registered here, and it holds no row");
+        return format!(
+            "no engine {name} is registered here, and it holds no row (see: tenure rowlock engines)"
+        );
     }
     let held = count(rows, "row");
     let word = shell_word(&name);
     format!(
-        "{name} holds {held} and is not registered here, so its state is unknown. If it has ended: \
+        "engine {name} holds {held} and is not registered here, so its state is unknown. If it has ended: \
          tenure rowlock recover --engine {word} --force"
     )
 }

@@ -185,7 +185,12 @@ async fn run_command(
         TableCommand::Drop(of) => delete(tenure, &of, out).await,
         TableCommand::Get(of) => {
             let found = tenure.table::<Json>(&of.table).get(&of.key).await?;
-            let absent = || Failure::new(Exit::No, format!("{}/{}: no such row", of.table, of.key));
+            let absent = || {
+                Failure::new(
+                    Exit::No,
+                    format!("{}/{}: no such row (see: tenure table rows TABLE)", of.table, of.key),
+                )
+            };
             show(&found.ok_or_else(absent)?, out)
         }
         TableCommand::Rm(remove) => {
@@ -214,7 +219,7 @@ async fn delete(tenure: &Tenure, of: &DropTable, out: &Output) -> Result<(), Fai
             Some(rows) => {
                 let question = format!("{name} has {}. Delete them all?", count(rows, "row"));
                 if !terminal::confirm(&question)? {
-                    return Err(Failure::new(Exit::No, "nothing was deleted"));
+                    return Err(Failure::new(Exit::No, "not confirmed, so nothing was deleted"));
                 }
             }
         }

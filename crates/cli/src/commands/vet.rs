@@ -105,7 +105,7 @@ async fn check_and_report(
             // The signal decides the exit status, not the partial report.
             let _ = conclude(&report?, out);
         }
-        _ = signals.next_fatal() => print_message("stopped before all test data was removed"),
+        _ = signals.next_fatal() => print_message("stopped before all test data was removed (delete the rest from the database yourself)"),
     }
     Err(Failure::silent(Exit::signalled(signal)))
 }

@@ -13,7 +13,9 @@ use crate::error::Error;
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DispatchError<E> {
     /// A handler has failed. Its event and later ones are repeated after the next start.
-    #[error("a change could not be handled: {0}")]
+    #[error(
+        "a change could not be handled: {0} (your handler gets it again at the consumer's next start)"
+    )]
     Handler(E),
     /// The feed has ended, or another program continues as this consumer.
     #[error(transparent)]

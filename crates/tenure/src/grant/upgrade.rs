@@ -8,7 +8,9 @@ use crate::error::{Cycle, Error, Held, Loss};
 #[non_exhaustive]
 pub enum UpgradeError {
     /// The lock did not become free in time. The shared grant is still valid.
-    #[error("timed out: {held}")]
+    #[error(
+        "the upgrade to an exclusive lock timed out: {held} (your shared grant is still valid)"
+    )]
     TimedOut {
         /// The shared grant.
         grant: Grant,
@@ -16,7 +18,7 @@ pub enum UpgradeError {
         held: Box<Held>,
     },
     /// Another holder upgrades the same lock. The shared grant is still valid: release it and start again.
-    #[error("waiting would be a deadlock: {cycle}")]
+    #[error("waiting would be a deadlock: {cycle} (release your shared grant and start again)")]
     Deadlock {
         /// The shared grant.
         grant: Grant,

@@ -194,7 +194,8 @@ impl Failure {
             Failure::Unavailable { why, .. } => Failure::Unknown(why),
             // Perhaps the row met the condition and was written, and another client has written it since.
             failure if failure.is_row_conflict() => Failure::Unknown(
-                "a response was lost, and the row has changed since: read it to see whether this write took effect".into(),
+                "a response was lost, and the row has changed since; its value may show who wrote it"
+                    .into(),
             ),
             failure => failure,
         }
@@ -279,11 +280,18 @@ fn into_error(denied: Denied) -> Error {
         Denied::SessionEnded(end) | Denied::QueuePositionLost(end) => Error::SessionEnded(end),
         Denied::Held(held) => refused(Code::Held, held.to_string()),
         Denied::TimedOut(held) => refused(Code::TimedOut, held.to_string()),
-        Denied::Waiting(_) => refused(Code::Waiting, "the request is still queued".into()),
+        Denied::Waiting(_) => refused(
+            Code::Waiting,
+            "the request is still queued for the lock: repeat it to keep waiting, or cancel it"
+                .into(),
+        ),
         Denied::Deadlock(cycle) => refused(Code::Deadlock, cycle.to_string()),
-        Denied::AlreadyHeld(token) => {
-            refused(Code::AlreadyHeld, format!("this owner has the lock already (token {token})"))
-        }
+        Denied::AlreadyHeld(token) => refused(
+            Code::AlreadyHeld,
+            format!(
+                "this owner has the lock already (token {token}): use that grant, or release it first"
+            ),
+        ),
         Denied::CapacityMismatch(has) => refused(
             Code::CapacityMismatch,
             format!(
@@ -291,23 +299,36 @@ fn into_error(denied: Denied) -> Error {
                 has.get()
             ),
         ),
-        Denied::Finished(ended, Force { by: None, .. }) => {
-            refused(Code::RequestFinished, format!("the request has already ended: {ended}"))
-        }
+        Denied::Finished(ended, Force { by: None, .. }) => refused(
+            Code::RequestFinished,
+            format!("the request has already ended: {ended} (to try again, use a new request ID)"),
+        ),
         Denied::Finished(ended, force) => refused(
             Code::RequestFinished,
-            format!("the request has already ended: {ended} by {force}"),
+            format!(
+                "the request has already ended: {ended} by {force} (to try again, use a new request ID)"
+            ),
         ),
-        Denied::RowExists(_) => refused(Code::Exists, "the row exists already".into()),
-        Denied::RowAbsent => refused(Code::Absent, "there is no such row".into()),
+        Denied::RowExists(_) => {
+            refused(Code::Exists, "the row exists already: update it, or use another key".into())
+        }
+        Denied::RowAbsent => {
+            refused(Code::Absent, "there is no such row: check the table and the key".into())
+        }
         Denied::RowConflict(revision) => refused(
             Code::Conflict,
             format!("the row has changed and now has revision {}: read it again", revision.0),
         ),
         Denied::Lost(reason) => refused(Code::Lost, format!("the grant is lost: {reason}")),
-        Denied::Owned(busy) => refused(Code::Owned, format!("the resource is {busy}")),
-        Denied::WrongState(status) => {
-            refused(Code::WrongState, format!("the resource is {status}"))
-        }
+        Denied::Owned(busy) => refused(
+            Code::Owned,
+            format!("the resource is busy until another operation ends: status {busy}"),
+        ),
+        Denied::WrongState(status) => refused(
+            Code::WrongState,
+            format!(
+                "the resource has the status {status}, which does not allow this operation: read it again and choose another operation"
+            ),
+        ),
     }
 }

@@ -88,7 +88,9 @@ pub enum ControlError {
     #[error(transparent)]
     NotBegun(#[from] BeginError),
     /// The other system has not done it. The resource is in `ERROR` with this reason.
-    #[error("the resource is in ERROR: {0}")]
+    #[error(
+        "the operation failed, so the resource is in ERROR: {0} (fix the cause, then update or delete the resource)"
+    )]
     Failed(String),
     /// The other system has done it, but the result could not be stored.
     #[error(transparent)]

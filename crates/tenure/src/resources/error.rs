@@ -11,19 +11,21 @@ use crate::internal::{Denied, Failure};
 #[non_exhaustive]
 pub enum BeginError {
     /// Another session works on the resource, and did so for all the time that was waited.
-    #[error("the resource is {0}")]
+    #[error("the resource is busy until another operation ends: status {0}")]
     Owned(Busy),
     /// The resource to be created exists already.
-    #[error("the resource exists already (revision {})", .revision.0)]
+    #[error("the resource exists already (revision {}): update it, or use another ID", .revision.0)]
     Exists {
         /// Its present revision.
         revision: Revision,
     },
     /// The resource to be changed or deleted does not exist.
-    #[error("the resource does not exist")]
+    #[error("the resource does not exist: check its kind and ID")]
     Absent,
     /// The operation is not possible in the resource's present status.
-    #[error("the resource is {0}")]
+    #[error(
+        "the resource has the status {0}, which does not allow this operation: read it again and choose another operation"
+    )]
     WrongState(StatusName),
     /// The resource has been changed since that revision: read it again.
     #[error("the resource was changed meanwhile (revision {}): read it again", .revision.0)]
@@ -61,7 +63,9 @@ impl From<Refusal> for BeginError {
 pub enum WorkError {
     /// The session has ended, and another program may continue the work. If the other system refuses old tokens, it has
     /// refused all that this program did since.
-    #[error("this program no longer owns the operation on the resource: {0}")]
+    #[error(
+        "this program no longer owns the operation on the resource: {0} (stop the work; another program may continue it)"
+    )]
     Lost(LossReason),
     /// Everything else. [`Error::Unknown`]: the result may have been stored. The library keeps trying to end the work
     /// as failed, which changes nothing if it was.

@@ -10,13 +10,13 @@ use crate::internal::{Denied, Failure};
 #[non_exhaustive]
 pub enum WriteError {
     /// The row to be created exists already.
-    #[error("the row exists already (revision {})", .revision.0)]
+    #[error("the row exists already (revision {}): update it, or use another key", .revision.0)]
     Exists {
         /// Its present revision.
         revision: Revision,
     },
     /// The row to be changed or deleted does not exist.
-    #[error("there is no such row")]
+    #[error("there is no such row: check the table and the key")]
     Absent,
     /// The row has been written since that revision: read it again.
     #[error("the row was written meanwhile (revision {}): read it again", .revision.0)]

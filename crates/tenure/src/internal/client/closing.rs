@@ -93,6 +93,9 @@ impl Client {
 
 /// The error if the server has not confirmed the end of a session.
 pub(crate) fn unconfirmed(within: Duration) -> Error {
-    let why = format!("not released within {} s", within.as_secs_f64());
+    let why = format!(
+        "on closing, the locks were not released within {} s; they will expire by themselves",
+        within.as_secs_f64()
+    );
     Error::Unavailable { retry_after: Duration::ZERO, why }
 }

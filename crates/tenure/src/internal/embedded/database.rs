@@ -24,7 +24,10 @@ impl Embedded {
         Box::pin(async move {
             let url: StoreUrl = url.parse()?;
             let (give_up, mut backoff) = (runtime.now() + at_most, Backoff::default());
-            let mut last_error = format!("{url} did not answer within {} s", at_most.as_secs_f64());
+            let mut last_error = format!(
+                "{url} did not answer within {} s: check that the database runs at that address",
+                at_most.as_secs_f64()
+            );
             loop {
                 let opened = runtime.until(give_up, open(&url, runtime.clone())).await;
                 let opened = opened.unwrap_or(Err(ConnectError::Unreachable(last_error)));

@@ -222,7 +222,7 @@ async fn run(socket: Socket, shared: Arc<Shared>) {
         why = receive(source, &shared) => why,
         why = send(&mut sink, &shared) => why,
         why = watch_time(&shared) => why,
-        () = shared.dropped.notified() => "the client has closed this connection to the server".to_owned(),
+        () = shared.dropped.notified() => "this program closed its connection to the server before the response came".to_owned(),
     };
     shared.pending.lock().fail_all(&why);
     shared.runtime.until(shared.runtime.now() + ANSWER_MAX, sink.close()).await;
