@@ -416,10 +416,12 @@ pub enum Refusal {
     #[error("the wait timed out")]
     TimedOut(HeldBy),
     /// Waiting would cause a deadlock.
-    #[error("deadlock: {} owners would wait for each other", .0.members.len())]
+    #[error("deadlock: {} owners would wait for each other; release your locks and try again, and always acquire locks in the same order", .0.members.len())]
     Deadlock(Cycle),
     /// The same owner holds the lock already.
-    #[error("this owner holds the lock already (token {token})")]
+    #[error(
+        "this owner holds the lock already (token {token}): keep using it, or release it first"
+    )]
     AlreadyHeld {
         /// The token it has.
         token: Token,
@@ -462,7 +464,7 @@ pub enum Refusal {
     #[error("a lock has changed since it was read: try again")]
     LockChanged,
     /// The session has ended.
-    #[error("the session has ended")]
+    #[error("the session has ended, and holds no locks any more: open a new session")]
     SessionEnded(SessionEnd),
     /// The object does not exist.
     #[error("no such {what}")]
@@ -480,7 +482,7 @@ pub enum Refusal {
     #[error("the row does not exist")]
     RowAbsent,
     /// The row has another revision than the write expects.
-    #[error("the row has another revision: {}", .revision.0)]
+    #[error("the row has another revision: {}; it has changed, so read it again", .revision.0)]
     RowConflict {
         /// The current revision of the row.
         revision: Revision,
@@ -493,7 +495,7 @@ pub enum Refusal {
     )]
     OutOfScope,
     /// A limit is reached.
-    #[error("the limit {} of {} is reached", .0.limit, .0.max)]
+    #[error("the limit {} of {} is reached: try again when less of it is in use", .0.limit, .0.max)]
     Limit(DeniedBy),
     /// The request names a lock twice.
     #[error("`{0}` is named twice: name each lock only once")]

@@ -41,7 +41,7 @@ impl fmt::Display for Fault {
                 write!(f, "{answering} of {voters} nodes {answer}, {needed} are needed; down: {down}")
             }
             Fault::NoLeader => {
-                f.write_str("a majority answers, but this node has no contact to a leader")
+                f.write_str("a majority answers, but this node has no contact to a leader: wait for the election, and check the peer ports if this lasts")
             }
             Fault::LeaderUnreachable(leader) => write!(
                 f,

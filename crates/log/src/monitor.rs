@@ -127,7 +127,7 @@ impl Monitor {
             tracing::error!(
                 event = "log_stalled",
                 after = ?STALL_MAX,
-                "the disk does not respond, and requests fail until it does"
+                "the disk does not respond, and requests fail until it does: check the disk of the data directory"
             );
         }
         if self.stalled.load(Ordering::Relaxed) {

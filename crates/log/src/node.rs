@@ -165,7 +165,7 @@ impl Node {
         if timeout(STOP_TIMEOUT, ended.wait_for(|ended| *ended)).await.is_err() {
             tracing::error!(
                 event = "stop_forced",
-                "the disk does not respond: stopping without it"
+                "the disk does not respond, so the server stops without waiting for it: check the disk"
             );
             self.monitor.stop();
             drop(timeout(STOP_TIMEOUT, ended.wait_for(|ended| *ended)).await);

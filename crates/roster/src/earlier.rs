@@ -23,7 +23,7 @@ impl<'a> Enrollment<'a> {
             let ended = runtime.until(runtime.now() + OUTAGE_WAIT_MAX, ending).await;
             ended
                 .and_then(Result::ok)
-                .ok_or(Unconfirmed("a node of an earlier version may be using these keys"))
+                .ok_or(Unconfirmed("a node of an earlier version may be using these keys; try again, and upgrade all nodes if this lasts"))
         })
     }
 }

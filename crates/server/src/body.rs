@@ -144,7 +144,10 @@ async fn collect(headers: &HeaderMap, body: Body) -> Result<Bytes, Error> {
     match received {
         Ok(bytes) => bytes.map(|bytes| bytes.slice_ref(without_byte_order_mark(&bytes))),
         Err(_) => {
-            let detail = format!("the body did not arrive within {} s", BODY_TIME_MAX.as_secs());
+            let detail = format!(
+                "the body did not arrive within {} s: check its Content-Length, and send the request again",
+                BODY_TIME_MAX.as_secs()
+            );
             Err(Error::field(BODY, BadReason::Missing, detail))
         }
     }
@@ -155,7 +158,13 @@ async fn frames(mut body: Body) -> Result<Bytes, Error> {
     let mut first = Bytes::new();
     let mut all = BytesMut::new();
     while let Some(frame) = body.frame().await {
-        let broken = |_| Error::field(BODY, BadReason::Syntax, "the body is incomplete");
+        let broken = |_| {
+            Error::field(
+                BODY,
+                BadReason::Syntax,
+                "the body is incomplete: check its Content-Length, and send the request again",
+            )
+        };
         let Ok(data) = frame.map_err(broken)?.into_data() else { continue };
         if all.len() + first.len() + data.len() > BODY_BYTES_MAX {
             return Err(error::body_too_large(BODY_BYTES_MAX));

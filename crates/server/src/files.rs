@@ -29,7 +29,8 @@ pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
 
 /// Reads a text file, without a byte order mark.
 pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    let not_utf8 = |_| io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8");
+    let not_utf8 =
+        |_| io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8: save it as UTF-8");
     String::from_utf8(read_bytes(path)?).map_err(not_utf8)
 }
 

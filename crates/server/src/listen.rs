@@ -314,7 +314,9 @@ fn reject(
         return;
     }
     let answer = match purpose {
-        Purpose::Redis => redis::refusal(format!("the limit {name} of {max} is reached")),
+        Purpose::Redis => redis::refusal(format!(
+            "the limit {name} of {max} is reached; close unused connections, or try again later"
+        )),
         Purpose::Public | Purpose::Admin => responder::error_bytes(&overloaded(name, max)),
     };
     // If the socket does not take it at once, the client gets no response.

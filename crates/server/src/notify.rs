@@ -64,7 +64,7 @@ pub(crate) fn report(state: ServiceState) {
         tracing::warn!(
             event = "notify_failed",
             error = %error,
-            "cannot report the server's state to systemd"
+            "cannot report the server's state to systemd: check NOTIFY_SOCKET"
         );
     }
 }

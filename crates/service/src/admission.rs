@@ -84,7 +84,7 @@ impl Service {
         (error.limit, error.max) = (Some(limit.to_owned()), Some(max));
         if shortage == Shortage::Share {
             error.detail = Some(format!(
-                "this key has used its share of the limit {limit} of {max}; the rest is for other keys"
+                "this key has used its share of the limit {limit} of {max}; the rest is for other keys, so try again when this key uses less"
             ));
         }
         error

@@ -111,7 +111,9 @@ impl Error {
             Unready::NoQuorum => {
                 "this node cannot reach a majority or its leader, or its disk does not respond; `tenure health` says which"
             }
-            Unready::StorageFull => "no space is left on the disk, or in the database",
+            Unready::StorageFull => {
+                "no space is left on the disk of the server, or in the database: an operator must free some"
+            }
             Unready::Overloaded => {
                 "the server is overloaded: more requests are waiting than can be queued"
             }

@@ -136,13 +136,13 @@ pub enum Refusal {
     #[error("the resource does not exist")]
     Absent,
     /// The resource has another revision than expected.
-    #[error("the resource has another revision: {}", .revision.0)]
+    #[error("the resource has another revision: {}; it has changed, so read it again", .revision.0)]
     Conflict {
         /// Its revision.
         revision: Revision,
     },
     /// The caller does not own the work any more.
-    #[error("the caller does not own the work any more{}", loss_reason(.0.as_ref()))]
+    #[error("the caller does not own the work on this resource any more, and must stop{}", loss_reason(.0.as_ref()))]
     Lost(Option<answer::SessionEnd>),
     /// A refusal that is not specific to resources.
     #[error(transparent)]
@@ -169,7 +169,7 @@ fn list(operations: &[Operation]) -> String {
 fn loss_reason(end: Option<&answer::SessionEnd>) -> &'static str {
     match end {
         Some(_) => ": its session has ended",
-        None => ": it has ended, or never existed",
+        None => ": the work has ended, or never existed",
     }
 }
 

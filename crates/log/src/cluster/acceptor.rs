@@ -54,7 +54,7 @@ pub(super) async fn run(context: Arc<ClusterContext>) {
                 tracing::warn!(
                     event = "peer_not_accepted",
                     %error,
-                    "cannot accept a connection at the peer port"
+                    "cannot accept a connection at the peer port, trying again"
                 );
                 sleep(ACCEPT_RETRY_DELAY).await;
             }

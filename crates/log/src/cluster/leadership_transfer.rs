@@ -104,7 +104,7 @@ impl ClusterContext {
                 });
                 best.ok_or_else(|| {
                     ChangeError::Refused(
-                        "there is no other node that could become the leader".to_owned(),
+                        "there is no other node that could become the leader: add one with `tenure cluster add`".to_owned(),
                     )
                 })
             }

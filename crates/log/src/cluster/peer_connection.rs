@@ -205,7 +205,7 @@ async fn maintain(
             Err(why) => why,
         };
         let why = match lost.kind() {
-            io::ErrorKind::UnexpectedEof => "it closed the connection".to_owned(),
+            io::ErrorKind::UnexpectedEof => "the other node closed the connection".to_owned(),
             _ => lost.to_string(),
         };
         if logged.as_ref() != Some(&why) {

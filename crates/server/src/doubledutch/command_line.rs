@@ -148,13 +148,13 @@ pub enum BadLine {
         range: String,
     },
     /// `h` with anything but 0.
-    #[error("h only takes 0 (plain HTTP), not `{0}`")]
+    #[error("the option h only takes 0 (plain HTTP), not `{0}`")]
     OnlyZero(String),
     /// A name that cannot be in a header.
     #[error("the name after n must consist of printable ASCII characters")]
     NotAName,
     /// An empty key.
-    #[error("a needs a key that is not empty")]
+    #[error("the option a needs a key that is not empty")]
     EmptyKey,
 }
 
@@ -222,7 +222,7 @@ mod tests {
             ("8000 p -1", "p must be a number from 0 to 4294967295, not `-1`"),
             ("8000 t 0", "t must be a number from 1 to 1024, not `0`"),
             ("8000 t many", "t must be a number from 1 to 1024, not `many`"),
-            ("8000 h 1", "h only takes 0 (plain HTTP), not `1`"),
+            ("8000 h 1", "the option h only takes 0 (plain HTTP), not `1`"),
         ] {
             assert_eq!(parse(line).unwrap_err().to_string(), reason, "line {line:?}");
         }

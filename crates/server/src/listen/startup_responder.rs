@@ -112,7 +112,9 @@ async fn serve_incoming(
 /// The first command is read, because a socket that closes with unread bytes resets the connection.
 async fn refuse_redis_client(mut stream: ByteStream) -> std::io::Result<()> {
     stream.read_buf(&mut Vec::with_capacity(FIRST_COMMAND_BYTES_MAX)).await?;
-    stream.write_all(&redis::refusal("the server starts")).await?;
+    stream
+        .write_all(&redis::refusal("the server starts and is not ready yet; try again in a moment"))
+        .await?;
     stream.shutdown().await
 }
 

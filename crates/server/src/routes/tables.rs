@@ -259,7 +259,7 @@ fn revision(field: &str, tag: &str) -> Result<Revision, Error> {
     let number = digits.filter(|digits| digits.bytes().all(|byte| byte.is_ascii_digit()));
     number.and_then(|digits| digits.parse().ok()).map(Revision).ok_or_else(|| {
         let detail = match tag.starts_with("W/") {
-            true => "the tag is weak, because a proxy has compressed the response: remove `W/`",
+            true => "the ETag in the condition is weak, because a proxy has compressed the response: remove `W/`",
             false => "the condition must be one revision in quotation marks, such as \"17\"",
         };
         Error::field(field, BadReason::Syntax, detail)

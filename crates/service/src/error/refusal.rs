@@ -156,7 +156,9 @@ fn holder_text(by: &HeldBy) -> String {
             "{name} is unavailable for another {} s, because of a delay after its last holder",
             Seconds(by.opens_in)
         ),
-        None if by.queue_length > 0 => format!("others wait for {name}"),
+        None if by.queue_length > 0 => format!(
+            "{name} has no holder, but counts as held because earlier requests are queued for it"
+        ),
         None => format!("nobody holds {name}"),
     }
 }

@@ -114,7 +114,10 @@ impl Calendar {
     }
 
     fn date_error(&self) -> Error {
-        let detail = format!("`schedule` '{}' names a date that never comes", self.expression);
+        let detail = format!(
+            "`schedule` '{}' names a date that never comes: check its day and month",
+            self.expression
+        );
         Error::field("schedule", BadReason::Range, detail)
     }
 

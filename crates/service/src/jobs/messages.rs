@@ -25,7 +25,9 @@ pub(super) fn skip_text(name: &LockName, skipped: &Skipped) -> String {
         (SkipReason::Held, Some(holder)) => {
             format!("{name} is due, but its lock is held by {holder}")
         }
-        (_, None) => format!("{name} is due, but its lock has a delay or a waiter"),
+        (_, None) => format!(
+            "{name} is due, but cannot start: its lock has a delay after its last holder, or another client waits for it"
+        ),
     }
 }
 

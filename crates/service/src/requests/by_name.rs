@@ -153,8 +153,12 @@ impl Service {
     pub fn new_value(&self, NamedValue { value, details }: NamedValue) -> Result<NewValue, Error> {
         let fits = details.as_ref().is_none_or(|it| it.len() <= limits::REDIS_DETAILS_BYTES_MAX);
         let note = marks::redis_note(&value).filter(|_| fits);
-        let note =
-            note.ok_or_else(|| Error::with_detail(Code::BadRequest, "the value is too long"))?;
+        let note = note.ok_or_else(|| {
+            Error::with_detail(
+                Code::BadRequest,
+                "the value is too long: store only the ID of the lock's holder",
+            )
+        })?;
         Ok(NewValue { lease: self.new_redis_lease(), note, details })
     }
 
@@ -251,7 +255,7 @@ impl Service {
         Box::pin(async move {
             ttl(Some(Seconds(new_ttl)), identity)?;
             if self.has_further_locks(&names, &lease).await? {
-                let detail = "locks that were acquired together can only be shortened together";
+                let detail = "locks that were acquired together can only be shortened together: set the same TTL on all of their keys in one script, or leave the TTL as it is";
                 return Err(Error::with_detail(Code::BadRequest, detail));
             }
             let write = KeyWrite::Shorten(new_ttl, if_expires_at);
