@@ -54,7 +54,7 @@ impl From<CallError> for OpenError {
     fn from(error: CallError) -> Self {
         OpenError::Store(match error {
             CallError::Overloaded => {
-                StoreError::Unavailable("too many requests wait for it".into())
+                StoreError::Unavailable("too many requests wait for it; try again".into())
             }
             CallError::Store(error) => error,
         })

@@ -31,11 +31,11 @@ pub(crate) enum BadRecord {
          format version"
     )]
     Foreign,
-    #[error("the record cannot be read: {0}")]
+    #[error("the record cannot be read, and may be damaged: {0}")]
     Unreadable(#[from] postcard::Error),
-    #[error("the record cannot be read: {0}")]
+    #[error("the record cannot be read, and may be damaged: {0}")]
     Machine(#[from] tenure_core::BadSnapshot),
-    #[error("the record cannot be read: {0}")]
+    #[error("the record cannot be read, and may be damaged: {0}")]
     Compression(#[from] lz4_flex::block::DecompressError),
     #[error("{key}: {why}")]
     At { key: String, why: Box<BadRecord> },

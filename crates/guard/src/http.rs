@@ -181,7 +181,10 @@ impl IntoResponse for Refused {
             }
             // The mark may have been raised, but the request was not forwarded.
             Refused::NotAccepted(NotAccepted::Unavailable(why) | NotAccepted::Unknown(why)) => {
-                unavailable(format!("cannot check the token: {why}"))
+                unavailable(format!(
+                    "the guard has not forwarded the request, because it cannot check the \
+                     token: {why}"
+                ))
             }
             Refused::Busy => unavailable(
                 "a request of an earlier holder of the lock is still in progress; try again".into(),

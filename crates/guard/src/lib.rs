@@ -78,7 +78,10 @@ pub enum NotAccepted {
     #[error("not written: {0}")]
     Unavailable(#[source] Cause),
     /// It may have been written. Read the resource, or repeat the write with the same token.
-    #[error("outcome unknown, it may have been written: {0}")]
+    #[error(
+        "outcome unknown, it may have been written (read it, or repeat the write with the same \
+         token): {0}"
+    )]
     Unknown(#[source] Cause),
 }
 

@@ -65,7 +65,9 @@ impl Error {
 
     pub(crate) fn reserved_key(key: &[u8]) -> Self {
         Error::unsupported(format_args!(
-            "the key '{}' is reserved for a lock library; use another name",
+            "the key '{}' is reserved for a lock library (Redisson's unlock), and this use of \
+             it is not supported; if you chose the name, use another name, and otherwise a \
+             Redisson version listed in docs/reference/redis-port.md",
             shown(key)
         ))
     }
@@ -80,7 +82,8 @@ impl Error {
     /// Clients look for the first words to choose a fallback.
     pub(crate) fn unsupported_option(option: &[u8]) -> Self {
         let text = format!(
-            "ERR syntax error: Tenure stores only locks, and has no option {}",
+            "ERR syntax error: Tenure stores only locks, and has no option {}; send the \
+             command without it, or to Redis",
             shown(option)
         );
         Error::Rejected(Reason::Unsupported, text)

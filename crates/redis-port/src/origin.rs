@@ -114,7 +114,8 @@ impl<'a> Origin<'a> {
         let is_harmless = self.enrollment.is_none() && is_release_by_value;
         if self.departure.is_during_stall.load(Relaxed) && !is_harmless {
             return Err(Error::unavailable(
-                "the connection was closed while the server was stalled",
+                "the connection was closed while the server was stalled; connect again, and \
+                 check that you still hold the lock",
             ));
         }
         if let Some(enrollment) = self.enrollment

@@ -207,9 +207,10 @@ impl Transaction {
     fn require_read(&mut self, key: &[u8]) -> Result<(), Error> {
         match self.key(key)?.was_read || self.exists(key)? {
             true => Ok(()),
-            false => {
-                Err(Error::unsupported("acquire a key with SET NX, and keep other data in Redis"))
-            }
+            false => Err(Error::unsupported(
+                "this command would create a key without checking that it is free; acquire \
+                 a key with SET NX, and keep other data in Redis",
+            )),
         }
     }
 

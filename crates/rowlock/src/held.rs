@@ -20,7 +20,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// A locked row. If it is dropped without [`release`](HeldRow::release), it is unlocked in the background,
 /// and its columns stay as they are.
 #[derive(Debug)]
-#[must_use = "a row that is dropped is freed"]
+#[must_use = "the row is unlocked when this value is dropped: keep it in a variable"]
 pub struct HeldRow {
     pub(crate) operation: RowOperation,
     ownership: RowOwnership,

@@ -64,7 +64,10 @@ impl Database {
     ) -> Result<Vec<(String, RowState)>, Error> {
         self.check_registry().await?;
         if registry::state(&self.sql, engine).await? != EngineState::Unregistered {
-            let why = format!("the engine {engine} is registered: recover it without force");
+            let why = format!(
+                "the engine {engine} is registered: recover it without force, which is only \
+                 for unregistered engines"
+            );
             return Err(Error::Unfit { table: registry::ENGINES.to_owned(), why });
         }
         self.free_rows_of(&BTreeSet::from([engine.clone()])).await

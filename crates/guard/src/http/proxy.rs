@@ -132,8 +132,14 @@ impl Upstream {
                  the address in --upstream"
                     .into(),
             ),
-            Ok(Err(_)) => unknown("the service behind the guard disconnected before it responded"),
-            Err(_) => unknown("the service behind the guard did not respond in time"),
+            Ok(Err(_)) => unknown(
+                "the service behind the guard disconnected before it responded: check whether \
+                 it has executed the request before you repeat it",
+            ),
+            Err(_) => unknown(
+                "the service behind the guard did not respond in time: check whether it has \
+                 executed the request before you repeat it",
+            ),
         }
     }
 

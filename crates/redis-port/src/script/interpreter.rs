@@ -180,7 +180,8 @@ impl Run {
         self.instructions += INSTRUCTIONS_PER_CHECK;
         if self.instructions > instructions_max {
             return Err(self.fail(Error::script(format_args!(
-                "it needs more than the limit of {instructions_max} instructions"
+                "it needs more than the limit of {instructions_max} instructions; shorten its \
+                 loops"
             ))));
         }
         // Lua counts on from run to run, so even a short script can get one check. It is spared the system call.
@@ -190,7 +191,7 @@ impl Run {
         let now = Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default();
         if now.saturating_sub(*self.first_checked_at.get_or_insert(now)) > time_max {
             return Err(self.fail(Error::script(format_args!(
-                "it needs more than the limit of {time_max:?}"
+                "it needs more than the limit of {time_max:?} to run; do less in one script"
             ))));
         }
         Ok(VmState::Continue)

@@ -278,7 +278,13 @@ fn revision(mod_revision: i64) -> Revision {
 }
 
 fn require_header(header: Option<ResponseHeader>) -> Result<ResponseHeader, EtcdError> {
-    header.ok_or_else(|| EtcdError::OutcomeUnknown("the response of etcd has no header".into()))
+    header.ok_or_else(|| {
+        EtcdError::OutcomeUnknown(
+            "the response of etcd has no header: check that the URL names etcd itself, not a \
+             proxy"
+                .into(),
+        )
+    })
 }
 
 #[async_trait]

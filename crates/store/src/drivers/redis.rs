@@ -296,7 +296,8 @@ impl RedisInner {
     /// Runs a script. It is repeated while it was certainly not executed and may succeed.
     async fn call(&self, call: &ScriptCall) -> Result<Vec<Value>, CommandError> {
         let deadline = self.deadline();
-        let mut last = CommandError::NotExecuted("the request was not sent to Redis".into());
+        let mut last =
+            CommandError::NotExecuted("the request was not sent to Redis; try again".into());
         for attempt in 0..ATTEMPTS_MAX {
             if attempt > 0 {
                 let pause = jittered(RETRY_DELAY * attempt);
@@ -347,7 +348,9 @@ impl RedisInner {
         }
         let Value::Array(reply) = reply? else {
             return Err(CommandError::OutcomeUnknown(
-                "Redis returned an unexpected result for a script of Tenure".into(),
+                "Redis returned an unexpected result for a script of Tenure: check that the \
+                 server is Redis or Valkey"
+                    .into(),
             ));
         };
         Ok((reply.first().and_then(text_of) != Some("RUN")).then_some(reply))
@@ -385,7 +388,9 @@ impl RedisInner {
             }
             (Some("ABSENT"), Some(floor), _) => Ok(Found::Absent { floor }),
             _ => Err(CommandError::NotExecuted(
-                "Redis returned an unexpected result for a script of Tenure".into(),
+                "Redis returned an unexpected result for a script of Tenure: check that the \
+                 server is Redis or Valkey"
+                    .into(),
             )),
         }
     }
@@ -419,7 +424,9 @@ impl RedisInner {
                 Ok(Written::Conflict)
             }
             _ => Err(StoreError::Unknown(
-                "Redis returned an unexpected result for a script of Tenure".into(),
+                "Redis returned an unexpected result for a script of Tenure: check that the \
+                 server is Redis or Valkey"
+                    .into(),
             )),
         }
     }

@@ -12,7 +12,7 @@ use crate::{OpenError, StoreError, StoreUrl};
 
 /// An answer without the expected columns.
 pub(super) fn unreadable(why: impl fmt::Display) -> StoreError {
-    StoreError::Unavailable(format!("unexpected answer: {why}"))
+    StoreError::Unavailable(format!("unexpected answer from Cassandra: {why}"))
 }
 
 /// A failed read has no effect, whatever the error.

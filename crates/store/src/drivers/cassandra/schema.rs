@@ -257,7 +257,7 @@ impl SchemaSetup<'_> {
         let answer = answer.map_err(|error| of_preparation(self.url, &error))?;
         let unreadable = |error: &dyn std::fmt::Display| OpenError::Unavailable {
             url: self.url.to_string(),
-            why: format!("unexpected answer: {error}"),
+            why: format!("unexpected answer from Cassandra: {error}"),
         };
         let rows = answer.into_rows_result().map_err(|error| unreadable(&error))?;
         let rows = rows.rows::<R>().map_err(|error| unreadable(&error))?;

@@ -350,7 +350,10 @@ fn numbers(answer: QueryResult) -> Result<Vec<(Bucket, u64)>, StoreError> {
     for row in answer.rows::<(i16, Option<i64>)>().map_err(unreadable)? {
         let (bucket, next) = row.map_err(unreadable)?;
         let bucket = Bucket::of_column(bucket).ok_or_else(|| {
-            unreadable("a row of Tenure's tables has an invalid value in the column `bucket`")
+            unreadable(
+                "a row of Tenure's tables has an invalid value in the column `bucket`: check \
+                 whether another program writes to them",
+            )
         })?;
         numbers.push((bucket, number(next)?));
     }

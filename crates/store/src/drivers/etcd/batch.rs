@@ -78,7 +78,9 @@ fn found_by(done: TxnResponse, reads: usize) -> Result<Vec<Found>, EtcdError> {
     let found: Vec<_> = ranges.map(|range| found_in(range.kvs, &header)).collect();
     if found.len() != reads {
         return Err(EtcdError::NotExecuted(
-            "the response of etcd lacks some of the requested keys".into(),
+            "the response of etcd lacks some of the requested keys: check that the URL names \
+             etcd itself, not a proxy"
+                .into(),
         ));
     }
     Ok(found)

@@ -51,7 +51,9 @@ fn operator_warnings(status: &StatusResponse) -> Vec<String> {
                     .to_owned(),
             );
         }
-        error.contains("alarm").then(|| format!("an alarm of etcd is active: {}", error.trim()))
+        error.contains("alarm").then(|| {
+            format!("an alarm of etcd is active: {} (see: etcdctl alarm list)", error.trim())
+        })
     });
     alarms.chain(space_warning(status)).collect()
 }

@@ -380,7 +380,9 @@ async fn log_in_at(channel: &Channel, user: &User) -> Result<Token, EtcdError> {
     };
     MetadataValue::try_from(token).map_err(|_| {
         EtcdError::NotExecuted(
-            "etcd returned a login token that is not a valid header value".into(),
+            "etcd returned a login token that is not a valid header value: check that the URL \
+             names etcd itself, not a proxy"
+                .into(),
         )
     })
 }

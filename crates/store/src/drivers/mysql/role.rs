@@ -27,7 +27,10 @@ pub(super) async fn role_of(connection: &mut MySqlConnection) -> Result<String, 
 
 /// The server was the primary when the connection was opened.
 #[derive(Debug, thiserror::Error)]
-#[error("the server has become read-only: another server is the primary now")]
+#[error(
+    "the server has become read-only: another server is the primary now, and the URL must list \
+     it"
+)]
 pub(super) struct ReadOnlyServer;
 
 /// Whether a server with this role accepts writes.

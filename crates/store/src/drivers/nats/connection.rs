@@ -166,7 +166,7 @@ impl NatsConnection {
         tokio::select! {
             done = doing => done,
             permission_denied = permission_denied(denials, subject, failed) => Err(permission_denied),
-            () = self.disconnected_since(disconnects) => Err(failed("the connection broke".into())),
+            () = self.disconnected_since(disconnects) => Err(failed("the connection to NATS broke".into())),
             () = tokio::time::sleep(self.timeout) => Err(failed(timeout_message(self.timeout))),
         }
     }

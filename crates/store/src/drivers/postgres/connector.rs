@@ -93,8 +93,8 @@ impl Host for PgHost {
         }
         if read_only == "on" {
             let why = format!(
-                "{} accepts no writes: default_transaction_read_only is on for the server or this \
-                user",
+                "{} accepts no writes: default_transaction_read_only is on for the server or \
+                 this user; turn it off",
                 self.options.get_host()
             );
             return Err(ConnectError::Unsuitable(why));

@@ -99,7 +99,9 @@ pub(super) async fn check_upgrade(
     if connection.fetch_optional(raw_sql(old)).await?.is_none() {
         return Ok(None);
     }
-    check(connection, option, &SchemaChange::RenamedColumn("tenure.change".into())).await
+    let remedy = "run `ALTER TABLE tenure.change ADD written_at timestamptz` on each subscriber, \
+        and then add tables=2 to the URL to allow the upgrade";
+    check(connection, option, &SchemaChange::RenamedColumn("tenure.change".into()), remedy).await
 }
 
 /// Returns why the tables must not be created. They share a schema, so one stands for all.
@@ -107,18 +109,19 @@ pub(super) async fn check_creation(
     connection: &mut PgConnection,
     option: TablesOption,
 ) -> sqlx::Result<Option<String>> {
-    check(connection, option, &SchemaChange::NewTable("tenure.change".into())).await
+    let remedy = "use another database, or add tables=2 to the URL to create the tables anyway, \
+        and then run the output of `pg_dump --schema-only --schema tenure` on each subscriber";
+    check(connection, option, &SchemaChange::NewTable("tenure.change".into()), remedy).await
 }
 
 async fn check(
     connection: &mut PgConnection,
     option: TablesOption,
     change: &SchemaChange,
+    remedy: &str,
 ) -> sqlx::Result<Option<String>> {
     if option == TablesOption::Version2 {
         return Ok(None);
     }
-    let remedy = "use another database, or make the same change on the subscribers and add \
-        tables=2 to the URL";
     Ok(connection.check_publications(change).await?.map(|why| format!("{why}: {remedy}")))
 }

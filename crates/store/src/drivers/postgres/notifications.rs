@@ -189,7 +189,9 @@ async fn listener(host: &PgConnectOptions, limit: Duration) -> Result<PgListener
     let is_replica: bool =
         query_scalar("SELECT pg_is_in_recovery()").fetch_one(&mut listener).await?;
     if is_replica {
-        return Err(sqlx::Error::Protocol("LISTEN is not available on a replica".into()));
+        return Err(sqlx::Error::Protocol(
+            "LISTEN is not available on a replica: the URL must name the primary".into(),
+        ));
     }
     listener.listen_all([CHANGES, MESSAGES]).await?;
     Ok(listener)

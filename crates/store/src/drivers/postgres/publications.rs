@@ -75,7 +75,10 @@ pub trait PgCatalogue: Send {
         let Some(publication) = self.read_text(query, values).await? else { return Ok(None) };
         let published = format!("the publication {publication} covers {what} {}", values[0]);
         let Some(slot) = self.read_text(SLOTS, &[]).await? else {
-            let notice = format!("{published}: copy the new schema to any subscriber");
+            let notice = format!(
+                "{published}: copy the new schema to any subscriber, or its logical \
+                 replication will stop"
+            );
             tracing::warn!(event = "publication_warning", notice);
             return Ok(None);
         };

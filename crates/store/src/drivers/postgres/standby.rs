@@ -96,7 +96,9 @@ async fn commit_barrier(connection: &mut PgConnection) -> Result<(), sqlx::Error
     connection.execute(raw_sql(BEGIN_BARRIER)).await.map_err(unconfirmed)?;
     match warnings::detect(connection.execute(raw_sql("COMMIT"))).await {
         (Ok(_), false) => Ok(()),
-        (Ok(_), true) => Err(unconfirmed("the wait was cancelled")),
+        (Ok(_), true) => Err(unconfirmed(
+            "the wait was cancelled in PostgreSQL; check the standbys in pg_stat_replication",
+        )),
         (Err(error), _) => Err(unconfirmed(error)),
     }
 }

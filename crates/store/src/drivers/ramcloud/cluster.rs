@@ -56,7 +56,8 @@ impl Cluster {
     ) -> Result<TableSession<'_>, RequestError> {
         let Ok(Ok(permit)) = timeout_at(deadline, self.permits.acquire()).await else {
             return Err(RequestError::NotReady(format!(
-                "all {CONNECTIONS_MAX} connections are busy"
+                "all {CONNECTIONS_MAX} connections are busy with other requests to RAMCloud; \
+                 try again"
             )));
         };
         let idle = self.idle.lock().pop();
@@ -121,7 +122,10 @@ impl TableLocation {
             return bad("the host", format!("is missing: write `{}`", INFO.examples[0]));
         }
         if url.user.is_some() {
-            return bad("the user", "cannot be used: RAMCloud has no login".into());
+            return bad(
+                "the user",
+                "cannot be used: RAMCloud has no login, so remove the user and password".into(),
+            );
         }
         let table = match url.path.trim_end_matches('/') {
             "" => "tenure",

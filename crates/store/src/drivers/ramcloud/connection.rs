@@ -150,7 +150,7 @@ async fn run_until<T>(
     let why = match timeout_at(deadline, step).await {
         Ok(Ok(done)) => return Ok(done),
         Ok(Err(error)) if error.kind() == io::ErrorKind::UnexpectedEof => {
-            "the connection was closed".into()
+            "the connection was closed by RAMCloud".into()
         }
         Ok(Err(error)) => error.to_string(),
         Err(_) => "no response within the time of the URL option `timeout`".into(),

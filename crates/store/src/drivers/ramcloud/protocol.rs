@@ -268,10 +268,17 @@ fn take(from: &mut Bytes, bytes: usize) -> Result<Bytes, RequestError> {
 
 fn error_of(status: u32) -> RequestError {
     match status {
-        UNKNOWN_TABLET => RequestError::NotReady("the server is not the table's master".into()),
-        RETRY => RequestError::NotReady("the cluster is starting, busy or out of memory".into()),
+        UNKNOWN_TABLET => RequestError::NotReady(
+            "the RAMCloud server is not the table's master any more; try again".into(),
+        ),
+        RETRY => RequestError::NotReady(
+            "the RAMCloud cluster is starting, busy or out of memory; try again".into(),
+        ),
         NO_TABLE => RequestError::table_lost(),
         NO_SERVICE => RequestError::WrongService,
-        other => RequestError::Unanswered(format!("RAMCloud reports the status {other}")),
+        other => RequestError::Unanswered(format!(
+            "RAMCloud reports the status {other}, which Tenure does not expect: see RAMCloud's \
+             log"
+        )),
     }
 }

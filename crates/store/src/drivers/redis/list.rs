@@ -87,7 +87,9 @@ impl RedisInner {
             self.call(&ScriptCall { script: &scripts::NAMES, tag, keys, arguments }).await?;
         let unreadable = || {
             CommandError::NotExecuted(
-                "Redis returned an unexpected result for a script of Tenure".into(),
+                "Redis returned an unexpected result for a script of Tenure: check that the \
+                 server is Redis or Valkey"
+                    .into(),
             )
         };
         let [_, last, Value::Array(names)] = &reply[..] else { return Err(unreadable()) };

@@ -110,7 +110,8 @@ impl Nodes {
         required_field(&connection.info, "role")?;
         if !connection.is_master() {
             return Err(CommandError::WrongNode(format!(
-                "{address} is a replica, but Tenure needs the master"
+                "{address} is a replica, but Tenure needs the master: name it in the URL, or \
+                 wait for the failover to end"
             )));
         }
         let connection = Arc::new(connection);

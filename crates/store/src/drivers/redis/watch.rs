@@ -277,7 +277,9 @@ impl RedisInner {
         }
         let unreadable = || {
             CommandError::NotExecuted(
-                "Redis returned an unexpected result for a script of Tenure".into(),
+                "Redis returned an unexpected result for a script of Tenure: check that the \
+                 server is Redis or Valkey"
+                    .into(),
             )
         };
         let Ok([_, last, Value::Array(found)]) = <[Value; 3]>::try_from(reply) else {

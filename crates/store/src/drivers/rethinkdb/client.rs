@@ -66,7 +66,9 @@ impl Client {
         term: &Value,
     ) -> Result<T, ReqlError> {
         let result = self.start(term, &json!({})).await?.next_batch().await?.pop();
-        result.ok_or_else(|| ReqlError::Unknown("the response of RethinkDB has no result".into()))
+        result.ok_or_else(|| {
+            ReqlError::Unknown("the response of RethinkDB has no result: see its log".into())
+        })
     }
 
     /// Runs a write, and returns whether it has changed a document.

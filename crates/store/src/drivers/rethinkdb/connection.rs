@@ -76,11 +76,19 @@ impl ReqlConnection {
     }
 
     async fn exchange(&self, token: u64, request: String) -> Result<Response, ReqlError> {
-        let closed = || ReqlError::NotSent("the connection is closed".into());
+        let closed = || {
+            ReqlError::NotSent(
+                "the connection to RethinkDB is closed, so the request was not sent".into(),
+            )
+        };
         let (sender, response) = oneshot::channel();
         self.waiting.lock().as_mut().ok_or_else(closed)?.insert(token, sender);
         self.requests.send((token, request)).map_err(|_| closed())?;
-        let lost = |_| ReqlError::Unknown("the connection ended before the response".into());
+        let lost = |_| {
+            ReqlError::Unknown(
+                "the connection ended before the response of RethinkDB arrived".into(),
+            )
+        };
         Ok(serde_json::from_slice(&response.await.map_err(lost)?)?)
     }
 }
@@ -122,7 +130,9 @@ impl Query {
         if matches!(response.response_type, SUCCESS_ATOM | SUCCESS_SEQUENCE | SUCCESS_PARTIAL) {
             return Ok(serde_json::from_value(response.results)?);
         }
-        let message = response.results[0].as_str().unwrap_or("an error without a message");
+        let message = response.results[0]
+            .as_str()
+            .unwrap_or("RethinkDB sent an error without a message: see its log");
         Err(ReqlError::from_response(response.error_type, message.to_owned()))
     }
 }

@@ -24,7 +24,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Returns when the table exists. It may not be ready yet.
 pub(super) async fn create_missing_table(client: &Arc<Client>) -> Result<(), ReqlError> {
-    let late = |_| ReqlError::Unknown(format!("the table was not created within {CREATION_MAX:?}"));
+    let late = |_| {
+        ReqlError::Unknown(format!(
+            "Tenure's table was not created within {CREATION_MAX:?}; try again when all servers of \
+             RethinkDB are running"
+        ))
+    };
     timeout(CREATION_MAX, create_with_marker(client)).await.map_err(late)?
 }
 

@@ -38,7 +38,9 @@ impl ReqlError {
     /// Names the option that an error of TLS points to.
     pub(super) fn from_handshake(error: std::io::Error) -> Self {
         let hint = match error.get_ref().and_then(|inner| inner.downcast_ref()) {
-            Some(rustls::Error::InvalidMessage(_)) => ": the server may not use TLS",
+            Some(rustls::Error::InvalidMessage(_)) => {
+                ": the server does not seem to use TLS; turn it on there, or off in the URL"
+            }
             Some(rustls::Error::InvalidCertificate(_)) => {
                 ": it must be issued by `ca`, name the host as a subjectAltName, and have CA:FALSE"
             }
@@ -78,6 +80,6 @@ impl ReqlError {
 
 impl From<serde_json::Error> for ReqlError {
     fn from(error: serde_json::Error) -> Self {
-        ReqlError::Unknown(format!("unexpected response: {error}"))
+        ReqlError::Unknown(format!("unexpected response from RethinkDB: {error}"))
     }
 }

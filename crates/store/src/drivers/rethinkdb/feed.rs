@@ -103,7 +103,13 @@ impl ChangefeedReader {
                 self.read_changefeed().await?;
             }
             let count = self.unconfirmed.len().min(CONFIRMED_AT_ONCE_MAX);
-            let late = |_| ReqlError::Failed("writes were not confirmed in time".into());
+            let late = |_| {
+                ReqlError::Failed(
+                    "writes were not confirmed in time by RethinkDB: check its load and its \
+                     replicas"
+                        .into(),
+                )
+            };
             timeout(self.client.timeout, self.await_commit(count)).await.map_err(late)??;
             for write in self.unconfirmed.drain(..count) {
                 let key = write.new.key()?;
@@ -124,7 +130,9 @@ impl ChangefeedReader {
                 }
             }
         }
-        Err(ReqlError::Failed("RethinkDB reported a change that it has not committed".into()))
+        Err(ReqlError::Failed(
+            "RethinkDB reported a change that it has not committed: check its replicas".into(),
+        ))
     }
 
     async fn read_changefeed(&mut self) -> Result<(), ReqlError> {

@@ -34,8 +34,13 @@ pub(super) async fn log_in(
         "authentication": format!("n,,{first}"),
     });
     let challenge = exchange(socket, format!("{request}\0").as_bytes()).await?;
-    let proof = Proof::new(password, &nonce, &first, &challenge)
-        .ok_or_else(|| ReqlError::Login("the server sent an invalid challenge".into()))?;
+    let proof = Proof::new(password, &nonce, &first, &challenge).ok_or_else(|| {
+        ReqlError::Login(
+            "the server sent an invalid challenge before the password was checked: check that \
+             the host and port in the URL are those of RethinkDB"
+                .into(),
+        )
+    })?;
     let request = json!({ "authentication": proof.request });
     if exchange(socket, format!("{request}\0").as_bytes()).await? != proof.expected_response {
         return Err(ReqlError::Login(
@@ -61,7 +66,9 @@ async fn exchange(socket: &mut Socket, request: &[u8]) -> Result<String, ReqlErr
 
 fn parse_response(response: &[u8]) -> Result<String, ReqlError> {
     if response.starts_with(b"ERROR: Received an unsupported protocol version") {
-        return Err(ReqlError::Refused("RethinkDB 2.3 or newer is required".into()));
+        return Err(ReqlError::Refused(
+            "RethinkDB 2.3 or newer is required: upgrade the database".into(),
+        ));
     }
     let json = response.strip_suffix(b"\0").and_then(|json| serde_json::from_slice(json).ok());
     let response: Value = json.ok_or_else(|| {

@@ -304,7 +304,9 @@ async fn commit(connection: &mut SqliteConnection, deadline: Instant) -> Result<
             Err(StoreError::Full { why: error.to_string(), is_unknown: true })
         }
         Ok(Err(error)) => Err(StoreError::Unknown(error.to_string())),
-        Err(_) => Err(StoreError::Unknown("the commit took too long".into())),
+        Err(_) => Err(StoreError::Unknown(
+            "the commit took too long: check the disk of the SQLite file".into(),
+        )),
     }
 }
 

@@ -168,7 +168,9 @@ impl Tree {
             .map_err(client_error)?;
         let results = self.session.commit(group.commit()).await?;
         let (stat, number) = outcome(&results).ok_or_else(|| {
-            StoreError::Unknown("ZooKeeper sent an unexpected response to a write".into())
+            StoreError::Unknown(
+                "ZooKeeper sent an unexpected response to a write: see its log".into(),
+            )
         })?;
         self.note_bytes(entry.len());
         self.remember(key, value.is_none(), tag.generation, &stat);
