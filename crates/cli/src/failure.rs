@@ -192,7 +192,7 @@ impl From<Error> for Failure {
             Error::Unknown { why, .. } => Failure::new(
                 Exit::Unavailable,
                 format!(
-                    "outcome unknown: {why} (check the state before you try again: tenure who NAME)"
+                    "outcome unknown: {why} (check the state before you try again; for a lock: tenure who NAME)"
                 ),
             ),
             Error::NotUnderstood { why } => Failure::new(

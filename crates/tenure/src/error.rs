@@ -229,7 +229,7 @@ impl fmt::Display for Held {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(holder) = self.holders.first() else {
             return match (self.opens_in, self.queue_length) {
-                (Duration::ZERO, 0) => f.write_str("nobody has the lock"),
+                (Duration::ZERO, 0) => f.write_str("the server has named no holder of the lock"),
                 (Duration::ZERO, _) => f.write_str("other requests wait for the lock"),
                 (opens_in, _) => {
                     write!(f, "the lock becomes available in {} s", opens_in.as_secs_f64())
@@ -510,7 +510,7 @@ mod tests {
     fn a_free_lock_is_not_reported_as_opening_later() {
         let text =
             |opens_in, queue_length| Held { opens_in, queue_length, ..Held::default() }.to_string();
-        assert_eq!(text(Duration::ZERO, 0), "nobody has the lock");
+        assert_eq!(text(Duration::ZERO, 0), "the server has named no holder of the lock");
         assert_eq!(text(Duration::ZERO, 2), "other requests wait for the lock");
         assert_eq!(text(Duration::from_secs(5), 2), "the lock becomes available in 5 s");
     }

@@ -12,7 +12,7 @@ use clap::Subcommand;
 use tokio::runtime::Builder;
 
 use crate::arguments::Global;
-use crate::failure::{Exit, Failure};
+use crate::failure::Failure;
 
 /// Reject late writes: guards that compare fencing tokens, for SQL, Redis and HTTP services
 #[derive(Subcommand, Debug)]
@@ -39,13 +39,5 @@ pub(crate) fn run(arguments: GuardCommand, global: &Global) -> Result<(), Failur
 /// Runs a future to its end.
 fn block_on<T>(work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = Builder::new_multi_thread().enable_all().build();
-    let cannot = |error| {
-        Failure::new(
-            Exit::Unavailable,
-            format!(
-                "cannot start threads: {error} (check the limits on processes and open files: ulimit -a)"
-            ),
-        )
-    };
-    runtime.map_err(cannot)?.block_on(work)
+    runtime.map_err(Failure::cannot_start)?.block_on(work)
 }

@@ -252,15 +252,7 @@ pub(crate) fn run(arguments: ServeArgs, global: &Global) -> Result<(), Failure> 
     }
     let threads = worker_threads(config.store.is_none());
     let runtime = Builder::new_multi_thread().worker_threads(threads).enable_all().build();
-    let cannot = |error| {
-        Failure::new(
-            Exit::Unavailable,
-            format!(
-                "cannot start threads: {error} (check the limits on processes and open files: ulimit -a)"
-            ),
-        )
-    };
-    let exit = runtime.map_err(cannot)?.block_on(async {
+    let exit = runtime.map_err(Failure::cannot_start)?.block_on(async {
         tokio::select! {
             exit = tenure_server::serve(config) => exit,
             never = supervised_command::reap_adopted() => match never {},

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use self::connection::{Address, Login, RedisConnection, number, text_of};
-use self::error::CommandError;
+use self::error::{CommandError, UNEXPECTED_RESULT};
 use self::hash_tags::{HashTag, TAGS};
 use self::nodes::{Nodes, Topology};
 use self::scripts::{ScriptCall, text};
@@ -347,11 +347,7 @@ impl RedisInner {
             _ => {}
         }
         let Value::Array(reply) = reply? else {
-            return Err(CommandError::OutcomeUnknown(
-                "Redis returned an unexpected result for a script of Tenure: check that the \
-                 server is Redis or Valkey"
-                    .into(),
-            ));
+            return Err(CommandError::OutcomeUnknown(UNEXPECTED_RESULT.into()));
         };
         Ok((reply.first().and_then(text_of) != Some("RUN")).then_some(reply))
     }
@@ -387,11 +383,7 @@ impl RedisInner {
                 Ok(Found::Row(Versioned { value: value.into(), revision }))
             }
             (Some("ABSENT"), Some(floor), _) => Ok(Found::Absent { floor }),
-            _ => Err(CommandError::NotExecuted(
-                "Redis returned an unexpected result for a script of Tenure: check that the \
-                 server is Redis or Valkey"
-                    .into(),
-            )),
+            _ => Err(CommandError::NotExecuted(UNEXPECTED_RESULT.into())),
         }
     }
 
@@ -423,11 +415,7 @@ impl RedisInner {
                 self.note_floor(tag, floor);
                 Ok(Written::Conflict)
             }
-            _ => Err(StoreError::Unknown(
-                "Redis returned an unexpected result for a script of Tenure: check that the \
-                 server is Redis or Valkey"
-                    .into(),
-            )),
+            _ => Err(StoreError::Unknown(UNEXPECTED_RESULT.into())),
         }
     }
 }

@@ -4,6 +4,8 @@ use ::redis::RedisError;
 
 use crate::StoreError;
 
+pub(super) const UNEXPECTED_RESULT: &str = "Redis returned an unexpected result for a script of Tenure: check that the server is Redis or Valkey";
+
 /// The errors of a request, by how the driver reacts.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CommandError {

@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 
 use super::RedisInner;
 use super::connection::{number, text_of};
-use super::error::CommandError;
+use super::error::{CommandError, UNEXPECTED_RESULT};
 use super::hash_tags::{HashTag, TAGS, TagPositions};
 use super::scripts::{self, ScriptCall, text};
 use crate::{Found, Key, Listed, PAGE_ROWS_MAX, Page, Prefix};
@@ -85,13 +85,7 @@ impl RedisInner {
         let keys = vec![tag.key("idx")];
         let reply =
             self.call(&ScriptCall { script: &scripts::NAMES, tag, keys, arguments }).await?;
-        let unreadable = || {
-            CommandError::NotExecuted(
-                "Redis returned an unexpected result for a script of Tenure: check that the \
-                 server is Redis or Valkey"
-                    .into(),
-            )
-        };
+        let unreadable = || CommandError::NotExecuted(UNEXPECTED_RESULT.into());
         let [_, last, Value::Array(names)] = &reply[..] else { return Err(unreadable()) };
         let names = names.iter().filter_map(|name| Key::new(text_of(name)?).ok()).collect();
         Ok((number(last).ok_or_else(unreadable)?, names))

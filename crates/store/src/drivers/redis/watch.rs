@@ -18,7 +18,7 @@ use tokio::time::Instant;
 
 use super::RedisInner;
 use super::connection::{number, text_of};
-use super::error::CommandError;
+use super::error::{CommandError, UNEXPECTED_RESULT};
 use super::hash_tags::{HashTag, TAGS, TagPositions};
 use super::scripts::{self, ScriptCall, text};
 use super::topics::{ChannelEvent, Subscription, changes_channel};
@@ -275,13 +275,7 @@ impl RedisInner {
         if reply.first().and_then(text_of) == Some("GAP") {
             return Ok(None);
         }
-        let unreadable = || {
-            CommandError::NotExecuted(
-                "Redis returned an unexpected result for a script of Tenure: check that the \
-                 server is Redis or Valkey"
-                    .into(),
-            )
-        };
+        let unreadable = || CommandError::NotExecuted(UNEXPECTED_RESULT.into());
         let Ok([_, last, Value::Array(found)]) = <[Value; 3]>::try_from(reply) else {
             return Err(unreadable());
         };

@@ -112,7 +112,6 @@ async fn send_batch(client: &Arc<Client>, mut batch: Batch) {
             (SessionAcquireRequest::new(session, bodies), batch.names.len() > 1);
         let (call, sent) =
             (AcquireInSession { id: session.id, body, is_independent }, client.now());
-        // `LATE`, the delay before a read is also sent elsewhere, has no effect on this kind of call.
         let answer = client.send_in_background(&call, LATE).await;
         let mut results = answer.map(|answer| answer.results.into_iter());
         for reply in replies {
