@@ -211,7 +211,9 @@ impl SharedKeyVerifier {
 }
 
 fn reject_tls_1_2() -> Result<HandshakeSignatureValid, Error> {
-    Err(Error::General("nodes speak TLS 1.3 only".to_owned()))
+    Err(Error::General(
+        "the other side uses TLS 1.2, but nodes need 1.3: check --peers and any proxy".to_owned(),
+    ))
 }
 
 impl ServerCertVerifier for SharedKeyVerifier {

@@ -76,7 +76,7 @@ class CredentialSource:
         try:
             settings = self._find()
             if (missing := _missing(self.current.settings, settings)) and self.may_recover():
-                raise SettingsError(f"the setting {missing} is gone: restore its file or variable")
+                raise SettingsError(f"the setting {missing} is gone since this client read it: restore it where it was")
             self.current = self.current.reread(settings, self._tls)
         except SettingsError as error:
             raise_if_from_handler(error)

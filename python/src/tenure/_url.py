@@ -186,7 +186,7 @@ def _split_query(url: str, query: str, is_strict: bool) -> tuple[list[str], str]
         try:
             prefixes.append(unquote_to_bytes(value).decode())
         except UnicodeDecodeError:
-            raise _wrong(url, "the prefix is wrongly percent-encoded") from None
+            raise _wrong(url, "the prefix is wrongly percent-encoded: it must decode to UTF-8") from None
     if others and is_strict:
         raise _wrong(url, "it has an unknown parameter after the ?; the only parameter is prefix")
     if len(prefixes) > 1:

@@ -213,7 +213,7 @@ impl MembershipView {
         let is_old = self.standing() == Standing::Standby(StandbyReason::OldData);
         if is_old && self.leading_term().is_some() {
             return Err(rejected(format!(
-                "node {} leads with an older copy of its data, from before other nodes joined",
+                "node {} leads with an older copy of its data, from before other nodes joined, and accepts no followers: start the other nodes, which have the newer data, and see the event data_is_old",
                 self.node
             )));
         }

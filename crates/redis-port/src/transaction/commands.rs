@@ -73,7 +73,7 @@ impl Transaction {
     fn select(&mut self, database: Database) -> Result<Reply, Error> {
         if self.is_select_refused && database != self.database {
             return Err(Error::script(
-                "SELECT needs format version 7; see docs/operate/upgrading.md",
+                "SELECT needs format version 7 of the stored data; upgrade all servers, and raise their --format-version",
             ));
         }
         self.database = database;

@@ -178,7 +178,8 @@ fn split_query(text: &str) -> Result<(&str, Prefix), String> {
         if prefix.is_some() {
             return Err("prefix is given twice".into());
         }
-        let decoded = decode(value).ok_or("the prefix is wrongly percent-encoded")?;
+        let decoded = decode(value)
+            .ok_or("the prefix is wrongly percent-encoded: it must decode to UTF-8")?;
         prefix = Some(Prefix::new(decoded).map_err(|why| format!("the prefix {why}"))?);
     }
     Ok((path, prefix.unwrap_or_else(no_prefix)))
