@@ -180,8 +180,8 @@ fn describe_lost_request(names: &[LockName], end: &SessionEnd) -> String {
         }
         // A server with other data can report the end of its own session with the same number.
         _ => {
-            "the session has expired (the server was unavailable for too long, or the address leads to servers that do \
-             not share their data)"
+            "the session has expired (the server was unavailable or too slow for this --ttl, or the address leads to \
+             servers that do not share their data)"
         }
     };
     format!("{}: {cause}; waiting at the end of the queue", messages::join_names(names))
