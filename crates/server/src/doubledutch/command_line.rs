@@ -211,7 +211,7 @@ mod tests {
     fn an_invalid_command_line_is_rejected_with_the_reason() {
         for (line, reason) in [
             ("", "the first argument must be the port"),
-            ("--no-status-tokens", "the first argument is the port"),
+            ("--no-status-tokens", "the first argument must be the port"),
             ("http", "PORT must be a number from 1 to 65535, not `http`"),
             ("0", "PORT must be a number from 1 to 65535, not `0`"),
             ("65536", "PORT must be a number from 1 to 65535, not `65536`"),
