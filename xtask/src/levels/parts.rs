@@ -63,9 +63,10 @@ const CI: &[(Stage, &str, &str)] = &[
     (SideBySide, "dashboard", "tenure-cli crates/server/dashboard"),
     (SideBySide, "tidy", "."),
     (SideBySide, "linearizability [--all]", "tenure-cli tenure-torture testing/linearizability clients/go/staticcheck"),
-    (SideBySide, "bench --costs --check", "tenure-cli tenure-versus"),
     (SideBySide, "compatibility typescript [--all]", "tenure-cli testing/compatibility clients/typescript"),
     (SideBySide, "compatibility java [--all]", "tenure-cli testing/compatibility clients/java"),
+    // A keep-alive that arrives late gets a write of its own, so the counts depend on the load.
+    (Alone, "bench --costs --check", "tenure-cli tenure-versus"),
     (Alone, "compatibility go [--all]", "tenure-cli testing/compatibility clients/go"),
     (Alone, "clients go", "tenure-cli clients/go"),
     (Alone, "clients typescript", "tenure-cli clients/typescript"),
