@@ -10,6 +10,7 @@ import pytest
 import lua
 from contention import ANCHOR, Contention
 from harness.cluster import Node
+from harness.databases import Postgres
 from harness.waiting import wait_until
 from resp import evaluation, repeat_until_answered
 from servers import Servers, Tenure
@@ -77,9 +78,9 @@ async def test_lock_has_one_holder_while_the_only_node_restarts(
 
 
 async def test_lock_has_one_holder_at_two_servers_over_one_database(servers: Servers, generator: random.Random) -> None:
-    services = [servers.prepare(1), servers.prepare(1)]
+    services, database = [servers.prepare(1), servers.prepare(1)], Postgres(servers.cleanup)
     for tenure in services:
-        tenure.cluster.share_database(f"sqlite:{servers.directory}/locks.db")
+        tenure.cluster.share_database(database.url)
         await tenure.cluster.start()
     async with contend(servers, services, generator) as contention:
         await wait_for_holds(contention, 20)
