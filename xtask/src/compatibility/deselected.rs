@@ -4,9 +4,8 @@
 /// `?prefix=`.
 pub(super) const REFUSED_PREFIX: &str = r#"/TENURE_URL.*?prefix=.*, \("?prefix="\|\/prefix\/\)/d"#;
 
-/// A Rust test which expects that 50 acquires open more than 12 connections. They share a request.
-pub(super) const UNSHARED_ACQUIRES: &str =
-    "a_server_without_websockets_serves_calls_waits_and_events";
+/// A script for `sed`. A Rust test counts the connections of 50 acquires, which share one call unless they may not wait.
+pub(super) const UNSHARED_ACQUIRES: &str = r#"/one.lock.*"b\/{lock}"/s/acquire/try_acquire/"#;
 
 /// Python tests of the early build that do not apply, each with the reason.
 pub(super) const EARLY_PYTHON_TESTS: &[(&str, &str)] = &[

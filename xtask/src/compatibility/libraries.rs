@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::baseline::{Baseline, EARLY_BUILD};
-use super::deselected::{EARLY_PYTHON_TESTS, REFUSED_PREFIX};
+use super::deselected::{EARLY_PYTHON_TESTS, REFUSED_PREFIX, UNSHARED_ACQUIRES};
 use super::{Extent, install_suite};
 use crate::step::{at, program_path, read_output, remove_directory, run_command};
 use crate::{Outcome, python};
@@ -35,9 +35,10 @@ pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<Pat
     let (suite, name) = (install_suite(baseline)?, format!("tests-{}", library.language));
     baseline.make_once(&name, &baseline.suite_digest()?, |_| {
         let mut remove = suite.module(&["public_tests", library.language]);
-        remove.arg(baseline.extract(&name)?.join(library.directory));
-        remove.env("GOFLAGS", "-buildvcs=false");
-        run_command(remove)
+        let old = baseline.extract(&name)?.join(library.directory);
+        remove.arg(&old).env("GOFLAGS", "-buildvcs=false");
+        run_command(remove)?;
+        find(&old, &["-name", "*.rs", "-exec", "sed", "-i", UNSHARED_ACQUIRES, "{}", "+"]).map(drop)
     })
 }
 

@@ -11,7 +11,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 
 use super::baseline::{Baseline, read, write};
-use super::{Extent, deselected, drivers, libraries};
+use super::{Extent, drivers, libraries};
 use crate::step::{at, cargo, program_path, read_output, remove_directory};
 use crate::{Outcome, rust_tests, tools};
 
@@ -27,7 +27,6 @@ const TEST_THREADS: &str = "--test-threads=8";
 /// Runs the tests; those on databases only with [`Extent::All`].
 pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
     let mut test = Command::new(build(baseline, extent)?);
-    test.args(["--skip", deselected::UNSHARED_ACQUIRES]);
     // In the checkout, the library would find the key that a server has left in `tenure-data`.
     test.arg(TEST_THREADS).current_dir(&baseline.directory);
     if extent == Extent::All {
