@@ -190,7 +190,9 @@ impl Context {
         if self.store.is_confirmed(key, revision) {
             return Ok(true);
         }
-        let confirmed = self.scheduler.run(flows, self.store.confirm(key, revision)).await;
+        let (store, key) = (self.store.clone(), key.clone());
+        let confirm = async move { store.confirm(&key, revision).await };
+        let confirmed = self.scheduler.run(flows, confirm).await;
         self.note_response(&confirmed);
         confirmed.map_err(read_error)
     }

@@ -171,7 +171,9 @@ impl Context {
         prefix: &Prefix,
         page: Page,
     ) -> Result<Listed, CallError> {
-        let listed = self.scheduler.run(flows, self.store.list(prefix, page)).await;
+        let (store, prefix) = (self.store.clone(), prefix.clone());
+        let list = async move { store.list(&prefix, page).await };
+        let listed = self.scheduler.run(flows, list).await;
         self.note_response(&listed);
         listed
     }

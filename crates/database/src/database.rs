@@ -98,8 +98,8 @@ impl Database {
         Flow { key: self.key.clone(), ..flow }.into()
     }
 
-    /// Executes a command and returns after its changes are committed. Dropping the future does not cancel the
-    /// command.
+    /// Executes a command and returns after its changes are committed. If the future is dropped, the command may
+    /// still be executed.
     pub fn submit(&self, command: Command) -> BoxFuture<'_, Result<Reply, SubmitError>> {
         let flows = self.coordinator.locks.flow_of(&command).into();
         Box::pin(async move { self.coordinator.submit(&flows, command).await })
@@ -436,11 +436,9 @@ impl Database {
     /// Sends a message through the database.
     pub async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), SubmitError> {
         let context = &self.coordinator.context;
-        context
-            .scheduler
-            .run(&self.flows(Flow::MESSAGE), context.store.publish(topic, message))
-            .await
-            .map_err(publish_error)
+        let (store, topic) = (context.store.clone(), topic.clone());
+        let publish = async move { store.publish(&topic, message).await };
+        context.scheduler.run(&self.flows(Flow::MESSAGE), publish).await.map_err(publish_error)
     }
 
     /// The database itself, for subscriptions to messages.

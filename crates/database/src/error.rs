@@ -2,6 +2,7 @@
 
 use tenure_core::FormatVersion;
 use tenure_store::StoreError;
+use tokio::sync::oneshot::error::RecvError;
 
 /// Why a database could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -47,6 +48,13 @@ impl CallError {
 impl From<StoreError> for CallError {
     fn from(error: StoreError) -> Self {
         CallError::Store(error)
+    }
+}
+
+/// The runtime has dropped the task of the call.
+impl From<RecvError> for CallError {
+    fn from(_: RecvError) -> Self {
+        StoreError::Unknown("Tenure stopped waiting before the database responded".into()).into()
     }
 }
 

@@ -17,7 +17,9 @@
 //! is offered. This is priority inheritance: a renewal that arrives behind an acquire of the same lock speeds up that
 //! acquire.
 //!
-//! A call fails without being sent if all its flows are full, or if it gets no slot within `WAIT_MAX`.
+//! A call fails without being sent if all its flows are full, or if it gets no slot within `WAIT_MAX`. Once it has a
+//! slot, it runs to its end, even if its caller leaves. A driver closes the connection of an interrupted call, and a
+//! new connection takes many round trips, so a few clients with short timeouts would slow down all others.
 
 mod batch_queue;
 mod batchable;
@@ -84,12 +86,23 @@ impl Scheduler {
     }
 
     /// Waits for a slot, and runs the call in it. Reads and writes of single keys use a [`Batcher`] instead.
-    pub(crate) async fn run<T>(
+    pub(crate) async fn run<T: Send + 'static>(
         self: &Arc<Self>,
         flows: &Flows,
-        call: impl Future<Output = Result<T, StoreError>>,
+        call: impl Future<Output = Result<T, StoreError>> + Send + 'static,
     ) -> Result<T, CallError> {
-        self.slot(&self.call(flows, false)).await?.run(call).await
+        let slot = self.slot(&self.call(flows, false)).await?;
+        self.run_detached(async move { slot.run(call).await }).await
+    }
+
+    /// Runs a call in a task, which continues if this future is dropped.
+    async fn run_detached<T: Send + 'static>(
+        &self,
+        call: impl Future<Output = Result<T, CallError>> + Send + 'static,
+    ) -> Result<T, CallError> {
+        let (sender, result) = oneshot::channel();
+        self.runtime.spawn(Box::pin(async move { drop(sender.send(call.await)) }));
+        result.await?
     }
 
     fn call<'a>(&self, flows: &'a Flows, is_write: bool) -> Call<'a> {

@@ -1,11 +1,12 @@
 //! Lets requests that wait together share a call. Each waits for a slot of its own, and the first that gets one sends the
 //! others, too. So no flow gets fewer slots than without batches.
 
+use std::borrow::Borrow;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tenure_runtime::Moment;
-use tenure_store::{BATCH_BYTES_MAX, Store, StoreError};
+use tenure_store::{BATCH_BYTES_MAX, Store};
 use tokio::sync::{Notify, oneshot};
 
 use crate::error::CallError;
@@ -73,7 +74,17 @@ impl<R: Batchable> Batcher<R> {
         {
             return Ok(response);
         }
-        self.scheduler.slot(&call).await?.run(request.send(&*self.store)).await
+        self.send_alone(self.scheduler.slot(&call).await?, request).await
+    }
+
+    async fn send_alone(
+        &self,
+        slot: impl Borrow<CallSlot> + Send + 'static,
+        request: &R,
+    ) -> Result<R::Response, CallError> {
+        let (request, store) = (request.clone(), self.store.clone());
+        let call = async move { slot.borrow().run(request.send(&*store)).await };
+        self.scheduler.run_detached(call).await
     }
 
     async fn execute_in_batch(
@@ -89,18 +100,14 @@ impl<R: Batchable> Batcher<R> {
             let slot = BatchSlot { queue: member.queue.clone(), first: member.id.clone(), slot };
             match batch.len() {
                 0 => {}
-                1 => return slot.slot.run(request.send(&*self.store)).await.map(Some),
-                // In a task, because this caller may leave.
+                1 => return self.send_alone(slot, request).await.map(Some),
                 _ => runtime.spawn(Box::pin(slot.send(batch, self.store.clone()))),
             }
         }
-        match (&mut member.reply).await {
+        match (&mut member.reply).await? {
             // Another request of the batch may be the cause.
-            Ok(Err(error)) if !error.is_unknown() && runtime.now() < call.deadline => Ok(None),
-            Ok(result) => result,
-            Err(_) => Err(CallError::Store(StoreError::Unknown(
-                "Tenure stopped waiting before the database responded".into(),
-            ))),
+            Err(error) if !error.is_unknown() && runtime.now() < call.deadline => Ok(None),
+            result => result,
         }
     }
 
@@ -160,6 +167,12 @@ impl<R: Batchable> BatchSlot<R> {
             // Its caller may have left.
             let _ = reply.send(result);
         }
+    }
+}
+
+impl<R: Batchable> Borrow<CallSlot> for BatchSlot<R> {
+    fn borrow(&self) -> &CallSlot {
+        &self.slot
     }
 }
 

@@ -70,8 +70,9 @@ impl Watcher {
         let store = &self.context.store;
         loop {
             let observed = self.progress.borrow().as_ref().map(|it| store.position(&it.cursor));
-            let cursor =
-                self.context.scheduler.run(&Flow::CATCH_UP.into(), store.latest_cursor()).await;
+            let reader = store.clone();
+            let read = async move { reader.latest_cursor().await };
+            let cursor = self.context.scheduler.run(&Flow::CATCH_UP.into(), read).await;
             let Some(cursor) = cursor? else { return Ok(None) };
             let latest = store.position(&cursor);
             match observed {

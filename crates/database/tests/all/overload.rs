@@ -1,6 +1,7 @@
 //! Floods of one kind of work, over a database that serves few calls at once.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -9,7 +10,7 @@ use tenure_core::{
     SubmitError, TableName, Target, Unready,
 };
 use tenure_database::{Database, Scope};
-use tenure_store::Store;
+use tenure_store::{Store, Topic};
 use tokio::task::JoinHandle;
 use tokio::time::{interval, sleep, timeout};
 
@@ -203,4 +204,16 @@ async fn floods_do_not_stop_the_reads_before_a_redis_renewal() {
     assert_eq!(timeout(SECOND / 2, server.row(&roster)).await, Ok(Ok(None)));
     let names = Vec::from_iter((0..256).map(|number| name(&format!("own/{number}"))));
     assert_eq!(server.occupancies(&names).await.map(|read| read.len()), Ok(256));
+}
+
+#[tokio::test(start_paused = true)]
+async fn callers_that_leave_interrupt_no_call() {
+    let store = PooledStore::new(CALL_TIME);
+    let server = coordinator(&(store.clone() as Arc<dyn Store>), Scope::Own).await;
+    let (session, topic) = (open(&server, LONG).await, Topic::new("news").unwrap());
+    assert!(timeout(CALL_TIME / 2, server.submit(Command::KeepAlive { session })).await.is_err());
+    assert!(timeout(CALL_TIME / 2, server.lock(&name("a"))).await.is_err());
+    assert!(timeout(CALL_TIME / 2, server.publish(&topic, "1".into())).await.is_err());
+    sleep(CALL_TIME).await;
+    assert_eq!(store.unfinished.load(Relaxed), 0);
 }

@@ -21,6 +21,8 @@ pub(crate) struct PooledStore {
     pub(crate) lock_reads: AtomicUsize,
     /// Including those that conflict.
     pub(crate) deletions: AtomicUsize,
+    /// Calls that are running or were interrupted.
+    pub(crate) unfinished: AtomicUsize,
     /// Ends the open watches.
     pub(crate) resync: Arc<Notify>,
     connections: Semaphore,
@@ -33,6 +35,7 @@ impl PooledStore {
             memory: Memory::new(),
             lock_reads: 0.into(),
             deletions: 0.into(),
+            unfinished: 0.into(),
             resync: Arc::default(),
             connections: Semaphore::new(CONNECTIONS),
             call_time,
@@ -41,8 +44,10 @@ impl PooledStore {
 
     async fn call(&self) -> &Memory {
         let _connection = self.connections.acquire().await;
+        self.unfinished.fetch_add(1, Relaxed);
         // Paused clock.
         tokio::time::sleep(self.call_time).await;
+        self.unfinished.fetch_sub(1, Relaxed);
         &self.memory
     }
 }
