@@ -38,7 +38,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let turn = format!("--turn={}", turn::current(root)?);
     let (more_tools, options): (&[Tool], &[&str]) = match arguments {
         [] => (&[], &[&turn]),
-        // Many of the further tests compute more than they wait. Eight at once exceed the libraries' timeouts on two cores.
+        // Many of the further tests compute more than they wait, so fewer run at once, to keep the libraries' timeouts.
         ["--all"] => (ALL_LIBRARIES_TOOLS, &["--all-libraries", "--numprocesses=4"]),
         _ => return Err("usage: cargo xtask redis-port [--all]".to_owned()),
     };
