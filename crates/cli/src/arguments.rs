@@ -69,10 +69,10 @@ pub(crate) struct Names {
 impl Names {
     /// All names, in the order of the command line if all are given in the same way.
     pub(crate) fn all(self, mode: Mode) -> Result<Vec<LockName>, Failure> {
-        // A list in one word, or a pattern, would be a lock of its own, and protect no member.
+        // A list in one word, a pattern or a prefix would be a lock of its own, and protect no member.
         if let ([name], []) = (&self.names[..], &self.named[..])
             && mode.any
-            && name.as_str().contains([' ', ',', '*'])
+            && (name.as_str().contains([' ', ',', '*']) || name.as_str().ends_with('/'))
         {
             return Err(Failure::usage(format!(
                 "`{name}` is one name (give --any each member as an argument of its own, or use --name)"

@@ -76,7 +76,8 @@ impl LeaseArgument {
         }
         let wrong = |_| {
             Failure::usage(
-                "invalid lease: it must be 32 letters and digits, as printed by tenure acquire",
+                "invalid lease: it must be 32 letters and digits, as printed by tenure acquire (to read it from a \
+                 file: --lease - < FILE)",
             )
         };
         text.trim().parse().map_err(wrong)

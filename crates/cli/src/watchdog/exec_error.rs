@@ -18,6 +18,9 @@ const SED_IN_PLACE: &str = if cfg!(target_os = "linux") { "sed -i" } else { "sed
 /// Why the program could not be executed.
 pub(super) fn explain_exec_error(program: &OsStr, error: &io::Error) -> String {
     let path = find(program, std::env::var_os("PATH").as_deref());
+    if path.is_none() && program.to_string_lossy().contains(' ') {
+        return format!("{error}; if this is a shell command, put `sh -c` before it");
+    }
     let known = path.and_then(|path| match error.kind() {
         ErrorKind::NotFound => missing_beside(&head(&path)?),
         ErrorKind::PermissionDenied if path.is_dir() => Some("it is a directory".to_owned()),

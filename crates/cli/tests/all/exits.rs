@@ -46,6 +46,8 @@ pub(crate) fn command_that_cannot_be_executed_exits_with_126_or_127() {
     let absent = run(&mut server.tenure(["lock", "x", "--", "/no/such/program"]));
     assert_eq!(absent.code, 127);
     assert!(absent.stderr.starts_with("tenure: cannot run /no/such/program"), "{}", absent.stderr);
+    let line = run(&mut server.tenure(["lock", "x", "--", "echo hi"]));
+    assert!(line.code == 127 && line.stderr.contains("`sh -c`"), "{}", line.stderr);
     std::fs::write(server.file("text"), "no program").unwrap();
     let text = server.file("text");
     let done = run(&mut server.tenure(["lock", "x", "--", text.to_str().unwrap()]));

@@ -104,7 +104,7 @@ fn wrong_usage_is_explained() {
 #[test]
 fn list_or_pattern_in_one_word_is_refused() {
     let server = Server::start();
-    for list in ["a b", "a,b", "staging/*"] {
+    for list in ["a b", "a,b", "staging/*", "staging/"] {
         let done = run(&mut server.tenure(["lock", "--any", list, "--", "true"]));
         assert!(done.code == 64 && done.stderr.contains("is one name"), "{}", done.stderr);
         server.stdout_of(&["lock", "--any", "--name", list, "--", "true"]);
