@@ -30,6 +30,7 @@ mod answer;
 mod change;
 mod change_filter;
 mod code;
+mod comparison;
 mod consumer;
 mod folder;
 mod incident;
@@ -59,6 +60,7 @@ pub use change::{
 };
 pub use change_filter::{ChangeFilter, ResourceFilter, RowFilter};
 pub use code::{BadReason, Code};
+pub use comparison::{CompareRequest, Comparison, OpenRequest, SessionRenewal};
 pub use consumer::{
     ConsumerLag, ConsumerRequest, ConsumerSeen, ConsumerState, Consumers, ConsumersQuery,
 };

@@ -113,6 +113,7 @@ pub use long_timer::long_timer;
 pub use long_timer::shorten_long_timers;
 pub use machine::Machine;
 pub use machine::capacity::TableUsage;
+pub use machine::comparison::{Agreement, StatedState, Statement};
 pub use machine::record::{
     Deadline, KnownRecords, Participant, RecordCycle, RecordHead, RecordState, RecordTicket,
     TicketGroup, cycle_in_records,

@@ -9,6 +9,7 @@ mod api_keys;
 mod attributes;
 pub(crate) mod capacity;
 mod checks;
+pub(crate) mod comparison;
 mod convert;
 mod dated_delay;
 mod deadlock;

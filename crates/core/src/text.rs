@@ -320,6 +320,11 @@ impl RequestId {
         RequestId(formatted(text))
     }
 
+    /// The id `seq-<number>`.
+    pub fn numbered(number: u64) -> Self {
+        RequestId(formatted(format_args!("seq-{number:010}")))
+    }
+
     /// The number in an id of the form `seq-<number>`.
     pub fn sequence(&self) -> Option<u64> {
         let digits = self.0.strip_prefix("seq-")?;

@@ -10,10 +10,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    Command, FormatVersion, FoundLock, GrantView, Holder, HolderWait, KeyName, KeyRecord, LockName,
-    LockView, Occupancy, Page, ReachedLimit, Receipt, RowName, RowView, RowsPage, RowsView,
-    ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId, SessionReceiver,
-    SessionView, Stats, SubmitError, TableName, TableView, TablesView, Token, Usage, WallTime,
+    Agreement, Command, FormatVersion, FoundLock, GrantView, Holder, HolderWait, KeyName,
+    KeyRecord, LockName, LockView, Occupancy, Page, ReachedLimit, Receipt, RowName, RowView,
+    RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId,
+    SessionReceiver, SessionView, Statement, Stats, SubmitError, TableName, TableView, TablesView,
+    Token, Usage, WallTime,
 };
 use tenure_store::{Cursor, Store, Topic};
 use tokio::sync::watch;
@@ -289,6 +290,19 @@ impl Database {
         token: Token,
     ) -> BoxFuture<'a, Result<(bool, Option<Token>), SubmitError>> {
         Box::pin(self.coordinator.locks.check(name, token, self.key.clone()))
+    }
+
+    /// The numbers and locks of a session's requests, as far as they were observed.
+    pub fn numbered_requests(&self, id: SessionId) -> Vec<(u64, LockName)> {
+        self.coordinator.locks.numbered_requests(id)
+    }
+
+    /// Compares what a client says with the record of the lock.
+    pub fn compare<'a>(
+        &'a self,
+        stated: &'a Statement,
+    ) -> BoxFuture<'a, Result<Agreement, SubmitError>> {
+        Box::pin(self.coordinator.locks.compare(stated, self.key.clone()))
     }
 
     /// The API keys that were created at run time.

@@ -1,6 +1,7 @@
 //! Locks: one record each, written by one worker at a time.
 
 pub(crate) mod cache;
+mod comparison;
 pub(crate) mod several;
 pub(crate) mod stored;
 mod views;

@@ -22,6 +22,7 @@ mod index;
 mod keep_alive;
 mod lost_grants;
 pub(crate) mod record;
+mod releases;
 mod sweep;
 mod views;
 

@@ -252,6 +252,7 @@ impl Watcher {
         let changes = self.changes_of(row);
         for change in &changes {
             self.sessions.note_lost_grant(change);
+            self.sessions.note_release(change);
         }
         if let Some(observer) = &self.observer
             && !changes.is_empty()
@@ -327,15 +328,22 @@ impl Watcher {
     fn direct(self: &Arc<Self>, from: Cursor, delay: Duration) -> DirectReader {
         let rows = self.context.store.watch_with_delay(everything(), from.clone(), delay);
         let reading = (self.clone(), rows);
+        let is_own = self.context.scope == Scope::Own;
         let events = stream::unfold(reading, move |(watcher, mut rows)| async move {
             match rows.next().await {
                 Some(Ok(row)) => {
-                    let changes = watcher.changes_of(&row).into_iter();
-                    let changes = changes.map(|change| (row.cursor.clone(), change)).collect();
+                    let changes = watcher.changes_of(&row);
+                    if is_own {
+                        changes.iter().for_each(|change| watcher.sessions.note_release(change));
+                    }
+                    let changes = changes.into_iter().map(|it| (row.cursor.clone(), it)).collect();
                     Some(((Event::Changes(changes), row.cursor), (watcher, rows)))
                 }
                 Some(Err(WatchError::Resync)) | None => {
                     let cursor = watcher.wait_for_cursor().await;
+                    if is_own {
+                        watcher.locks.reread_known();
+                    }
                     let store = &watcher.context.store;
                     let rows = store.watch_with_delay(everything(), cursor.clone(), delay);
                     Some(((Event::Resync(cursor.clone()), cursor), (watcher, rows)))

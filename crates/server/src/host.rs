@@ -86,6 +86,7 @@ impl Host for ServerHost {
             CountedEvent::ReleasedTooLate => self.metrics.release_lost(),
             CountedEvent::Repeated => self.metrics.replayed(),
             CountedEvent::LimitReached(limit, max) => self.metrics.limit_hit(limit, max),
+            CountedEvent::WriteLost(lost) => self.metrics.write_lost(lost),
         }
     }
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tenure_core::{Change, Claim, Granted, KeyName, ReachedLimit, Refusal, Revision};
+use tenure_service::LostWrite;
 use tenure_store::Store;
 
 use change_stats::HandOvers;
@@ -37,6 +38,7 @@ struct MetricsInner {
     rates: Rates,
     feed_lag: FeedLag,
     limit_log: LimitLog,
+    lost_write_log: LimitLog,
 }
 
 /// The labels of a response for `tenure_http_requests_total`. Handlers put them into its extensions.
@@ -63,6 +65,7 @@ impl Metrics {
             rates: Rates::new(Instant::now()),
             feed_lag: FeedLag::default(),
             limit_log: LimitLog::default(),
+            lost_write_log: LimitLog::default(),
         }))
     }
 
@@ -106,6 +109,15 @@ impl Metrics {
     /// Counts a release of a lost grant: its holder may have worked without the lock.
     pub fn release_lost(&self) {
         self.0.meters.releases_lost.inc();
+    }
+
+    /// Counts and logs a write that the storage has lost.
+    pub(crate) fn write_lost(&self, lost: LostWrite<'_>) {
+        let kind = lost.kind.as_str();
+        self.0.meters.lost_writes.get_or_create(&[("kind", kind)]).inc();
+        if let Some(times) = self.0.lost_write_log.add(kind, 1, Instant::now()) {
+            lost.log(times);
+        }
     }
 
     /// Counts a repeated request that got the stored response.

@@ -96,6 +96,7 @@ routes! {
     "/v1/sessions/{id}/release" { POST sessions::release_in_session as Essential }
     "/v1/sessions/{id}/wait" { POST sessions::wait_in_session as SessionWait }
     "/v1/sessions/{id}/keepalive" { POST sessions::keep_alive as Essential }
+    "/v1/sessions/{id}/compare" { POST sessions::compare as Essential }
     "/v1/sessions/{id}/events" { GET sessions::events as SessionWait }
     "/v1/sessions/{id}/end" { POST sessions::end as Essential }
     "/v1/sessions/{id}" { GET sessions::one as Inspection }

@@ -14,11 +14,11 @@ use futures::future::BoxFuture;
 use tenure_api::Timestamp;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder, HolderWait,
-    KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit, Receipt,
-    RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
-    SessionHandle, SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName,
-    TableView, TablesView, Token, Unready, Usage, WallTime,
+    Agreement, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
+    HolderWait, KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit,
+    Receipt, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
+    SessionHandle, SessionId, SessionReceiver, SessionView, Statement, Stats, SubmitError,
+    TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 
 use crate::feed::{Cursor, InvalidCursor, Subscription};
@@ -92,6 +92,12 @@ pub trait Backend: Any + Debug + Send + Sync {
         name: &'a LockName,
         token: Token,
     ) -> BackendFuture<'a, (bool, Option<Token>)>;
+
+    /// The numbers and locks of a session's requests, as far as this process knows them.
+    fn numbered_requests(&self, id: SessionId) -> Result<Vec<(u64, LockName)>, SubmitError>;
+
+    /// Compares what a client says with what is stored. Only [`Agreement::Same`] may be outdated.
+    fn compare<'a>(&'a self, stated: &'a Statement) -> BackendFuture<'a, Agreement>;
 
     /// What this process knows of these locks, and how recent that is.
     fn local_occupancies(

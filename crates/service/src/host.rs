@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_core::{Answer, Claim, Command, Granted, Refusal, SubmitError};
+use tenure_core::{
+    Answer, Claim, Command, Granted, KeyName, LockName, Refusal, SessionId, SubmitError,
+};
 
 use crate::identity::Identity;
 use crate::key_prefixes::KeyPrefixes;
@@ -93,9 +95,74 @@ pub enum CountedEvent<'a> {
     Repeated,
     /// The limit with this name and setting was reached.
     LimitReached(&'static str, u64),
+    /// A comparison has shown that the storage has lost a write.
+    WriteLost(LostWrite<'a>),
+}
+
+/// A write that the storage has acknowledged to a client, and no longer has.
+#[derive(Clone, Copy, Debug)]
+pub struct LostWrite<'a> {
+    /// What was written.
+    pub kind: LostWriteKind,
+    /// The client's API key.
+    pub key: &'a KeyName,
+    /// The client's session.
+    pub session: SessionId,
+    /// The first lock of the request.
+    pub lock: Option<&'a LockName>,
+}
+
+/// What a lost write was.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LostWriteKind {
+    /// A grant.
+    Grant,
+    /// A release or cancellation.
+    Release,
+    /// A request that joined a queue.
+    Waiter,
+    /// A new session.
+    Session,
+}
+
+impl LostWriteKind {
+    /// All kinds.
+    pub const ALL: [Self; 4] = [Self::Grant, Self::Release, Self::Waiter, Self::Session];
+
+    /// Its word in the log and in metrics.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Grant => "grant",
+            Self::Release => "release",
+            Self::Waiter => "waiter",
+            Self::Session => "session",
+        }
+    }
+}
+
+impl LostWrite<'_> {
+    /// Logs a warning for `times` lost writes of its kind, of which this is the last.
+    pub fn log(&self, times: u64) {
+        tracing::warn!(
+            event = "writes_lost",
+            kind = self.kind.as_str(),
+            times,
+            lock = self.lock.map(LockName::as_str),
+            session = %self.session,
+            key = self.key.as_str(),
+            "the storage has lost writes, so a lock may have had two holders; look for a \
+             failover, a restore, a deleted record, or servers that do not share their data"
+        );
+    }
 }
 
 /// A program that serves only itself.
 pub(crate) struct InProcess;
 
-impl Host for InProcess {}
+impl Host for InProcess {
+    fn count(&self, event: CountedEvent<'_>) {
+        if let CountedEvent::WriteLost(lost) = event {
+            lost.log(1);
+        }
+    }
+}

@@ -61,7 +61,7 @@ mod timeline;
 pub use backend::{Backend, BackendFuture, Freshness};
 pub use error::Error;
 pub use feed::{Cursor, Event, InvalidCursor, Subscription};
-pub use host::{CountedEvent, Host};
+pub use host::{CountedEvent, Host, LostWrite, LostWriteKind};
 pub use identity::{
     Forbidden, Identity, Limited, Needs, NotIdentified, Unauthenticated, role_name, role_named,
 };

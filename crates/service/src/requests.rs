@@ -5,6 +5,7 @@
 
 mod acquire;
 mod by_name;
+mod comparison;
 mod consumers;
 mod entries;
 mod fields;

@@ -129,7 +129,7 @@ impl Grant {
         name: LockName,
         options: GrantOptions,
     ) -> Result<Self, Failure> {
-        let Granted { answer, validity, session, mut pending } = granted;
+        let Granted { answer, validity, session, number, mut pending } = granted;
         let tokens: BTreeMap<_, _> = answer.tokens().into_iter().collect();
         let Some(secret) = answer.lease.filter(|_| tokens.contains_key(&name)) else {
             return Err(Failure::NotUnderstood(
@@ -147,12 +147,24 @@ impl Grant {
             ),
         };
         let entry = lease.add(named_first(&name, &tokens), validity);
+        if let Some(number) = &number {
+            lease.update(|lease, _| lease.set_number(entry.id, number.get()));
+        }
+        let number = number.into();
         let release_id = options.is_reentrant.then(|| random::request_id(&*client.runtime));
         let outer = options.outer.into();
         let only_name = (tokens.len() == 1).then(|| name.clone());
         let waited = options.began.map_or(Duration::ZERO, |began| client.now().since(began));
-        let held =
-            Arc::new(HeldGrant { waited, entry, secret, only_name, release_id, session, outer });
+        let held = Arc::new(HeldGrant {
+            waited,
+            entry,
+            secret,
+            only_name,
+            release_id,
+            session,
+            number,
+            outer,
+        });
         let _guards = Box::new(Guards::new(&client, &held, options.session, options.at_most)?);
         pending.settle();
         if held.session.is_none() {
@@ -334,6 +346,7 @@ impl Grant {
     pub async fn upgrade(mut self, wait: Duration) -> Result<Grant, UpgradeError> {
         #[cfg(feature = "simulation")]
         calls::inject_old_validity(&self.client, &self.held);
+        self.update(LeaseMachine::begin_upgrade);
         let failure =
             match self.convert(Mode::Exclusive, wait).await.map_err(UpgradeError::Other)? {
                 Ok((answer, validity)) => {
@@ -402,6 +415,9 @@ impl Grant {
     /// is free at the latest when its session ends or its own TTL is over; `close` does not wait for it.
     pub fn into_lease(mut self) -> Lease {
         self.needs_release = false;
+        if let Some(number) = self.held.number.lock().take() {
+            number.detach();
+        }
         if let Some(run) = self.run.take() {
             run.detach();
         }
@@ -470,6 +486,7 @@ impl Drop for Grant {
         if self.needs_release {
             self.client.release_later(&self.held);
         }
+        self.held.number.lock().take();
     }
 }
 

@@ -54,6 +54,7 @@ pub(crate) mod lease;
 pub(crate) mod logging;
 mod namespace;
 pub(crate) mod nesting;
+pub(crate) mod open_requests;
 pub(crate) mod open_work;
 mod outbox;
 pub(crate) mod pool;

@@ -71,7 +71,7 @@ impl Locks {
     }
 
     /// Like [`Self::read_machine`], but never stale: for answers that clients act on.
-    async fn current_machine(
+    pub(super) async fn current_machine(
         self: &Arc<Self>,
         name: &LockName,
         flow: Flow,
@@ -255,7 +255,7 @@ impl Locks {
     }
 
     /// For short questions that each waiter asks: uses the worker's machine, in which a long queue is indexed already.
-    fn ask_machine<T>(
+    pub(super) fn ask_machine<T>(
         &self,
         entry: &LockEntry,
         snapshot: &RecordSnapshot,

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{
-    AttachedSession, KeyName, LostGrant, SessionEnd, SessionId, SessionSecret, limits,
+    AttachedSession, KeyName, LockName, LostGrant, SessionEnd, SessionId, SessionSecret, Token,
+    limits,
 };
 use tenure_runtime::Moment;
 use tenure_store::Revision;
@@ -46,6 +47,8 @@ pub(crate) struct SessionState {
     pub(super) absent: bool,
     /// Lost grants that the next keep-alives report.
     pub(super) lost: VecDeque<(Moment, LostGrant)>,
+    /// The last grants that were released, the oldest first.
+    pub(super) released: VecDeque<(LockName, Token)>,
 }
 
 impl SessionState {

@@ -5,6 +5,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::{Metric, Registry};
+use tenure_service::LostWriteKind;
 
 use super::labels::{Http, Mode, Outcome};
 
@@ -35,6 +36,7 @@ pub(super) struct Meters {
     /// Renewed, lost.
     pub(super) renewals: [Counter; 2],
     pub(super) releases_lost: Counter,
+    pub(super) lost_writes: Family<Label, Counter>,
     pub(super) replays: Counter,
     pub(super) deadlocks: Counter,
     pub(super) changes: Counter,
@@ -143,6 +145,7 @@ impl Meters {
             recalls: counter(r, "recalls", "Times a lock was recalled"),
             renewals: renewals(r),
             releases_lost: counter(r, "releases_lost", "Releases of lost grants"),
+            lost_writes: lost_writes(r),
             replays: counter(
                 r,
                 "request_replays",
@@ -200,6 +203,11 @@ fn job_runs(r: &mut Registry) -> Family<Label, Counter> {
         "outcome",
         &["finished", "failed", "stopped"],
     )
+}
+
+fn lost_writes(r: &mut Registry) -> Family<Label, Counter> {
+    let family = counters(r, "lost_writes", "Acknowledged writes that the storage no longer had");
+    at_zero(family, "kind", &LostWriteKind::ALL.map(LostWriteKind::as_str))
 }
 
 fn renewals(r: &mut Registry) -> [Counter; 2] {

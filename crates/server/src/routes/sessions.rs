@@ -6,10 +6,11 @@ use std::sync::Arc;
 use axum::response::Response;
 use http::{HeaderValue, header};
 use tenure_api::{
-    AcquireRequest, AcquireResults, BadReason, EndSessionRequest, KeepAliveRequest, KeptAlive,
-    LostEvent, OpenSessionRequest, Problem, RawSessionAcquireRequest, ReleaseResults,
-    SessionAcquireRequest, SessionEnded, SessionEventsQuery, SessionReleaseRequest, SessionStart,
-    SessionUpdates, SessionView, SessionWaitRequest, Sessions, SessionsQuery,
+    AcquireRequest, AcquireResults, BadReason, CompareRequest, Comparison, EndSessionRequest,
+    KeepAliveRequest, LostEvent, OpenSessionRequest, Problem, RawSessionAcquireRequest,
+    ReleaseResults, SessionAcquireRequest, SessionEnded, SessionEventsQuery, SessionReleaseRequest,
+    SessionRenewal, SessionStart, SessionUpdates, SessionView, SessionWaitRequest, Sessions,
+    SessionsQuery,
 };
 use tenure_core::{Change, LockName, Refusal, Role, SessionHandle, SessionId};
 use tenure_service::{Backend, Cursor, SessionEvent, SlowEntries};
@@ -43,7 +44,7 @@ pub(super) async fn open(mut call: Call) -> Result<Response, Error> {
 #[utoipa::path(
     post, path = "/v1/sessions/{id}/keepalive", tag = "sessions",
     params(("id" = String, Path, description = "The session")), request_body = KeepAliveRequest,
-    responses((status = 200, body = KeptAlive), (status = "default", body = Problem))
+    responses((status = 200, body = SessionRenewal), (status = "default", body = Problem))
 )]
 pub(super) async fn keep_alive(mut call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Lock)?;
@@ -51,6 +52,20 @@ pub(super) async fn keep_alive(mut call: Call) -> Result<Response, Error> {
     let request: KeepAliveRequest = call.read().await?;
     let session = own_session(&call, id, request.session)?;
     call.ok(&call.service().keep_alive(&caller, session).await?)
+}
+
+/// Compares the open requests of a session's client with those that are stored, and so finds lost writes.
+#[utoipa::path(
+    post, path = "/v1/sessions/{id}/compare", tag = "sessions",
+    params(("id" = String, Path, description = "The session")), request_body = CompareRequest,
+    responses((status = 200, body = Comparison), (status = "default", body = Problem))
+)]
+pub(super) async fn compare(mut call: Call) -> Result<Response, Error> {
+    let caller = call.caller(Role::Lock)?;
+    let id = session_id(&call)?;
+    let mut request: CompareRequest = call.read().await?;
+    request.session = Some(own_session(&call, id, request.session)?);
+    call.ok(&call.service().compare(&caller, request).await?)
 }
 
 /// Acquires locks for several callers of a session. Requests that must wait join their queues, in order.

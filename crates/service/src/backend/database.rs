@@ -8,11 +8,11 @@ use futures::TryFutureExt;
 use futures::future::{BoxFuture, join_all};
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    Change, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
+    Agreement, Change, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
     HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, ReachedLimit, Receipt,
     RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
-    SessionHandle, SessionId, SessionReceiver, SessionView, Sort, Stats, SubmitError, TableName,
-    TableView, TablesView, Token, Unready, Usage, WallTime,
+    SessionHandle, SessionId, SessionReceiver, SessionView, Sort, Statement, Stats, SubmitError,
+    TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 use tenure_database::Database;
 
@@ -94,6 +94,14 @@ impl Backend for Database {
         token: Token,
     ) -> BackendFuture<'a, (bool, Option<Token>)> {
         self.check(name, token)
+    }
+
+    fn numbered_requests(&self, id: SessionId) -> Result<Vec<(u64, LockName)>, SubmitError> {
+        Ok(self.numbered_requests(id))
+    }
+
+    fn compare<'a>(&'a self, stated: &'a Statement) -> BackendFuture<'a, Agreement> {
+        self.compare(stated)
     }
 
     fn local_occupancies(

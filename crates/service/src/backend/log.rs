@@ -8,11 +8,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder, HolderWait,
-    KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit, Receipt,
-    RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
-    SessionHandle, SessionId, SessionReceiver, SessionView, Stats, SubmitError, TableName,
-    TableView, TablesView, Time, Token, Unready, Usage, WallTime,
+    Agreement, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
+    HolderWait, KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit,
+    Receipt, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
+    SessionHandle, SessionId, SessionReceiver, SessionView, Statement, Stats, SubmitError,
+    TableName, TableView, TablesView, Time, Token, Unready, Usage, WallTime,
 };
 use tenure_log::Log;
 
@@ -82,6 +82,19 @@ impl Backend for Log {
         token: Token,
     ) -> BackendFuture<'a, (bool, Option<Token>)> {
         Box::pin(self.read(move |machine| machine.check(name, token)))
+    }
+
+    fn numbered_requests(&self, id: SessionId) -> Result<Vec<(u64, LockName)>, SubmitError> {
+        self.read_local(|machine| machine.numbered_requests(id))
+    }
+
+    fn compare<'a>(&'a self, stated: &'a Statement) -> BackendFuture<'a, Agreement> {
+        Box::pin(async move {
+            match self.read_local(|machine| machine.compare(stated))? {
+                Agreement::Same => Ok(Agreement::Same),
+                _ => self.read(|machine| machine.compare(stated)).await,
+            }
+        })
     }
 
     fn local_occupancies(

@@ -5,7 +5,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use tenure_api::{
     EndSessionRequest, EndedEvent, KeptAlive, LostEvent, OpenSessionRequest, RecalledEvent,
-    SessionEnded, SessionOpened, SessionView, Sessions, SessionsQuery,
+    SessionEnded, SessionOpened, SessionRenewal, SessionView, Sessions, SessionsQuery,
 };
 use tenure_core::{
     Action, Answer, Change, Command, EndSession, EndedBy, LockChange, OpenSession, RecalledGrant,
@@ -55,7 +55,7 @@ impl Service {
         &'a self,
         identity: &'a Identity,
         session: SessionHandle,
-    ) -> BoxFuture<'a, Result<KeptAlive, Error>> {
+    ) -> BoxFuture<'a, Result<SessionRenewal, Error>> {
         Box::pin(async move {
             self.host.submitting(&Command::KeepAlive { session });
             let reply = self.backend.keep_alive_periodically(session).await;
@@ -63,7 +63,7 @@ impl Service {
             match reply?.answer {
                 Answer::KeptAlive(kept) => {
                     self.host.count(CountedEvent::Renewed { is_lost: false });
-                    Ok(kept.into())
+                    Ok(KeptAlive::from(kept).into())
                 }
                 Answer::Refused(refusal) => {
                     self.host.count(CountedEvent::Renewed { is_lost: true });

@@ -54,12 +54,13 @@ pub(super) fn leave_session(
 ) -> BoxFuture<'static, Result<(Grant, PendingRequests), Failure>> {
     Box::pin(async move {
         let (name, request) = (locks[0].0.clone(), random::request_id(&*client.runtime));
-        let (names, give_up_at) =
-            (locks.into_iter().map(|lock| lock.0), GiveUpAt::after(client.now(), good_for));
-        let pending = PendingRequests::new(
-            client.clone(),
-            AbandonedRequest::of_each(names, &request, &give_up_at),
-        );
+        let abandoned = AbandonedRequest {
+            names: locks.into_iter().map(|lock| lock.0).collect(),
+            request: request.clone(),
+            give_up_at: GiveUpAt::after(client.now(), good_for),
+            number: None,
+        };
+        let pending = PendingRequests::new(client.clone(), abandoned.for_each_lock());
         let (lease, ttl) = (grant.secret, Some(Seconds(good_for)));
         let body = HandOverRequest { lease, session: None, ttl, request_id: Some(request) };
         Ok((while_held(&client, &grant, &HandOver { name, body }).await?, pending))

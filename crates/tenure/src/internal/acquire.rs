@@ -29,6 +29,7 @@ use tenure_runtime::Moment;
 use super::calls::HandOver;
 use super::cleanup::{AbandonedRequest, GiveUpAt, PendingRequests};
 use super::lease::{SessionState, Validity};
+use super::open_requests::{ReentrantKey, RequestNumber};
 use super::retry::Backoff;
 use super::retry::waiting::RetryState;
 use super::{Client, Denied, Failure, random};
@@ -58,6 +59,8 @@ pub(crate) struct Granted {
     pub(crate) answer: Grant,
     pub(crate) validity: Validity,
     pub(crate) session: Option<Arc<SessionState>>,
+    /// The number of its request in that session.
+    pub(crate) number: Option<RequestNumber>,
     pub(crate) pending: PendingRequests,
 }
 
@@ -70,25 +73,32 @@ impl Granted {
 }
 
 impl Lifetime {
-    /// The ID for a new request, and until when a failed cancellation of it has to be repeated.
+    /// A new request for these locks, in the form in which it is cancelled.
     async fn begin_request(
         &self,
         client: &Arc<Client>,
+        names: Vec<LockName>,
+        reentrant: Option<ReentrantKey>,
         began: Moment,
         wait: Option<Duration>,
-    ) -> Result<(RequestId, GiveUpAt), Failure> {
-        let without_session =
-            |ttl| Ok((random::request_id(&*client.runtime), GiveUpAt::after(client.now(), ttl)));
+    ) -> Result<AbandonedRequest, Failure> {
+        let without_session = |names, ttl| {
+            let request = random::request_id(&*client.runtime);
+            let give_up_at = GiveUpAt::after(client.now(), ttl);
+            Ok(AbandonedRequest { names, request, give_up_at, number: None })
+        };
         let session = match self {
             Lifetime::DefaultSession => client.session(began, wait).await?,
             Lifetime::Session(session) => match session.ended() {
                 Some(end) => return Err(Denied::SessionEnded(end).into()),
                 None => session.clone(),
             },
-            Lifetime::Ttl(ttl) => return without_session(*ttl),
-            Lifetime::Raw(ttl) => return without_session(ttl.unwrap_or_default()),
+            Lifetime::Ttl(ttl) => return without_session(names, *ttl),
+            Lifetime::Raw(ttl) => return without_session(names, ttl.unwrap_or_default()),
         };
-        Ok((session.next_request(), GiveUpAt::SessionEnd(session)))
+        let number = session.requests.add(reentrant);
+        let give_up_at = GiveUpAt::SessionEnd(session);
+        Ok(AbandonedRequest { names, request: number.id(), give_up_at, number: Some(number) })
     }
 }
 
@@ -162,12 +172,14 @@ impl Acquisition {
     /// Sends one request under one ID until it is answered or the caller's time is over.
     async fn request(&mut self) -> Result<Granted, Failure> {
         let client = self.client.clone();
-        let (id, give_up_at) = self.lifetime.begin_request(&client, self.began, self.wait).await?;
-        let request = self.body.request_id.clone().unwrap_or(id);
-        let session = give_up_at.session().cloned();
+        let names = lock_names(&self.body).cloned().collect();
+        let reentrant = reentrant_key(&self.body);
+        let mut abandoned =
+            self.lifetime.begin_request(&client, names, reentrant, self.began, self.wait).await?;
+        abandoned.request = self.body.request_id.clone().unwrap_or(abandoned.request);
+        let request = abandoned.request.clone();
+        let session = abandoned.give_up_at.session().cloned();
         let body = self.complete_body(request.clone(), session.as_deref());
-        let names = lock_names(&body).cloned().collect();
-        let abandoned = AbandonedRequest { names, request: request.clone(), give_up_at };
         let pending = PendingRequests::new(client.clone(), vec![abandoned]);
         // Without a limit for the wait, the time for retries begins anew with each request.
         let began = self.wait.map_or_else(|| client.now(), |_| self.began);
@@ -241,6 +253,11 @@ fn lock_names(body: &AcquireRequest) -> impl Iterator<Item = &LockName> {
     body.name.iter().chain(body.locks.iter().flatten().map(|wanted| &wanted.name))
 }
 
+/// A request that is not re-entrant itself can still be the first level of a later one.
+fn reentrant_key(body: &AcquireRequest) -> Option<ReentrantKey> {
+    body.owner.clone().zip(body.name.clone())
+}
+
 /// Whether the server is too old to know the field `under`, which names outer locks for deadlock detection.
 fn is_under_unknown(failure: &Failure) -> bool {
     let Failure::Refused(refusal) = failure else { return false };
@@ -257,16 +274,17 @@ pub(crate) fn take_over(
     Box::pin(async move {
         let (mut new_ids, mut backoff, no_wait) = (0, Backoff::default(), Some(Duration::ZERO));
         loop {
-            let (id, give_up_at) = lifetime.begin_request(&client, client.now(), no_wait).await?;
+            let abandoned =
+                lifetime.begin_request(&client, names.clone(), None, client.now(), no_wait).await?;
+            let pending = PendingRequests::new(client.clone(), abandoned.for_each_lock());
+            let AbandonedRequest { request: id, give_up_at, .. } = abandoned;
             let body = HandOverRequest {
                 lease,
                 session: give_up_at.session().map(|session| session.handle),
                 ttl: if let Lifetime::Raw(ttl) = lifetime { ttl.map(Seconds) } else { None },
                 request_id: Some(id.clone()),
             };
-            let requests = AbandonedRequest::of_each(names.iter().cloned(), &id, &give_up_at);
             let call = HandOver { name: names[0].clone(), body };
-            let pending = PendingRequests::new(client.clone(), requests);
             let mut state = RetryState::new(client.now(), no_wait, client.options.retry);
             let answer = client.wait_for_answer(call, &mut state, |_, _| {}).await;
             let outcome = answer.map(|(answer, sent)| attempts::with_validity(answer, sent));
@@ -304,7 +322,11 @@ fn conclude(
     mut pending: PendingRequests,
 ) -> Result<Granted, Failure> {
     let failure = match outcome {
-        Ok((answer, validity)) => return Ok(Granted { answer, validity, session, pending }),
+        Ok((answer, validity)) => {
+            let number =
+                pending.number().inspect(|number| number.granted(answer.depth.unwrap_or(1)));
+            return Ok(Granted { answer, validity, session, number, pending });
+        }
         Err(failure) => failure,
     };
     if state.holds_nothing_after(&failure) {

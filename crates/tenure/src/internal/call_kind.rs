@@ -12,6 +12,8 @@ pub(crate) enum CallKind {
     Renewal,
     /// The long poll of a session. It is open for long, so it needs a probe only when it is late.
     SessionWait,
+    /// It is sent once, on the current connection, and its failure means nothing.
+    Comparison,
     /// A second execution does no harm, or a request ID prevents it.
     Repeatable,
     /// Like `Repeatable`, but it ends a grant, a request or a session, so new work must not delay it.

@@ -142,14 +142,18 @@ calls! {
         }
     };
 
-    KeepAlive(SessionHandle) -> KeptAlive, |c, b| Renewal,
+    KeepAlive(SessionHandle) -> SessionRenewal, |c, b| Renewal,
     HttpCall::post(format!("/v1/sessions/{}/keepalive", c.0.id), &KeepAliveRequest { session: Some(c.0) }),
     b.service.keep_alive(&b.identity, c.0), {
-        fn shorten(kept: &mut KeptAlive, shorten: Shorten<'_>) {
+        fn shorten(SessionRenewal { kept, .. }: &mut SessionRenewal, shorten: Shorten<'_>) {
             kept.lost.iter_mut().map(|lost| &mut lost.name).for_each(shorten);
             kept.recalled.iter_mut().map(|recalled| &mut recalled.name).for_each(shorten);
         }
     };
+
+    /// Its names have the prefix of the URL already.
+    Compare { id: SessionId, body: CompareRequest } -> Comparison, |c, b| CallKind::Comparison,
+    HttpCall::post(format!("/v1/sessions/{}/compare", c.id), &c.body), b.service.compare(&b.identity, c.body);
 
     EndSession { id: SessionId, body: EndSessionRequest } -> SessionEnded, |c, b| Ending,
     HttpCall::post(format!("/v1/sessions/{}/end", c.id), &c.body), b.service.end_session(&b.identity, c.id, c.body);

@@ -13,6 +13,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::calls::{EndSession, Release};
 use super::lease::{HeldGrant, SessionState};
+use super::open_requests::RequestNumber;
 use super::{Client, Failure};
 use crate::error::{Error, Refusal};
 
@@ -50,6 +51,8 @@ pub(crate) enum CleanupTask {
     /// Reports the outcome of a run, and ends its session.
     EndRun(Box<PendingRunEnd>),
     EndSession(PendingSessionEnd),
+    /// Tells the server once that it does not know a session that was still valid.
+    ReportLostSession(SessionHandle),
     /// Notifies the sender when all tasks before this one are done.
     Flush(oneshot::Sender<()>),
 }
@@ -62,6 +65,7 @@ pub(crate) struct PendingRelease {
     /// Identifies the release of a re-entrant grant: without it, each repetition would take off another level.
     pub(crate) request: Option<RequestId>,
     pub(crate) give_up_at: GiveUpAt,
+    _number: Option<RequestNumber>,
 }
 
 /// A session to be ended.
@@ -76,6 +80,8 @@ pub(crate) struct AbandonedRequest {
     pub(crate) names: Vec<LockName>,
     pub(crate) request: RequestId,
     pub(crate) give_up_at: GiveUpAt,
+    /// `None` outside of a session.
+    pub(crate) number: Option<RequestNumber>,
 }
 
 /// When a cleanup task becomes pointless, because what it would release has ended by itself.
@@ -143,7 +149,7 @@ impl Cleanup {
         if unresolved.len() == UNRESOLVED_MAX {
             unresolved.pop_front();
         }
-        unresolved.push_back(request);
+        unresolved.push_back(AbandonedRequest { number: None, ..request });
     }
 }
 
@@ -156,7 +162,9 @@ impl Client {
         };
         let (lease, request) = (grant.secret, grant.release_id.clone());
         let name = grant.only_name.clone();
-        self.cleanup.add(CleanupTask::Release(PendingRelease { lease, name, request, give_up_at }));
+        let _number = grant.number.lock().take();
+        let release = PendingRelease { lease, name, request, give_up_at, _number };
+        self.cleanup.add(CleanupTask::Release(release));
     }
 
     /// Gives up a request that ended with [`Error::Unknown`], and waits for the answer. Request IDs begin anew with
@@ -193,6 +201,11 @@ impl PendingRequests {
         PendingRequests { client, requests }
     }
 
+    /// The number that the requests share.
+    pub(crate) fn number(&self) -> Option<RequestNumber> {
+        self.requests.first()?.number.clone()
+    }
+
     /// Nothing is left to be given up: the requests were answered, or certainly not executed.
     pub(crate) fn settle(&mut self) {
         self.requests.clear();
@@ -213,18 +226,15 @@ impl Drop for PendingRequests {
 }
 
 impl AbandonedRequest {
-    /// A hand-over of several locks. The server stores it under the name of each of them.
-    pub(crate) fn of_each(
-        names: impl IntoIterator<Item = LockName>,
-        request: &RequestId,
-        give_up_at: &GiveUpAt,
-    ) -> Vec<Self> {
-        let of = |name| AbandonedRequest {
-            names: vec![name],
-            request: request.clone(),
-            give_up_at: give_up_at.clone(),
+    /// For a hand-over of several locks. The server stores it under the name of each of them.
+    pub(crate) fn for_each_lock(&self) -> Vec<Self> {
+        let of = |name: &LockName| AbandonedRequest {
+            names: vec![name.clone()],
+            request: self.request.clone(),
+            give_up_at: self.give_up_at.clone(),
+            number: self.number.clone(),
         };
-        names.into_iter().map(of).collect()
+        self.names.iter().map(of).collect()
     }
 
     fn release_request(&self) -> ReleaseRequest {

@@ -33,7 +33,7 @@ fn take_one(count: &mut usize) -> bool {
 
 /// Whether the library sends the call by itself, so that a test cannot count it.
 fn is_background(kind: CallKind) -> bool {
-    matches!(kind, CallKind::Renewal | CallKind::SessionWait)
+    matches!(kind, CallKind::Renewal | CallKind::SessionWait | CallKind::Comparison)
 }
 
 impl Faults {

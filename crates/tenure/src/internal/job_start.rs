@@ -189,11 +189,13 @@ impl Start {
     /// Sends one start under one ID. `session` has a report for as long as that start has begun a run, or a late copy
     /// of it still can.
     async fn send_start(&self, session: &mut RunSession) -> Result<(JobStart, Moment), Failure> {
-        let (handle, request) = (session.state.handle, session.state.next_request());
+        let number = session.state.requests.add(None);
+        let handle = session.state.handle;
+        let request = number.id();
         let mut call = StartJob { name: self.name.clone(), body: self.body.clone() };
         (call.body.session, call.body.request_id) = (Some(handle), Some(request.clone()));
         let run = RunId::Start { name: self.name.clone(), session: handle, request };
-        session.report = Some(Report { run, outcome: RunOutcome::NotBegun });
+        session.report = Some(Report { run, outcome: RunOutcome::NotBegun, number: Some(number) });
 
         let mut state = self.retry_state(session.state.lease.ttl);
         let (response, sent) = self.client.wait_for_answer(call, &mut state, |_, _| {}).await?;
@@ -232,7 +234,8 @@ impl Start {
             .ok_or_else(|| Failure::unavailable("the server did not respond in time"))?
             .map_err(Denied::SessionEnded)?;
         let pending = PendingRequests::new(client.clone(), Vec::new());
-        Ok(Granted { answer, validity, session: Some(session.state.clone()), pending })
+        let number = session.report.as_ref().and_then(|report| report.number.clone());
+        Ok(Granted { answer, validity, session: Some(session.state.clone()), number, pending })
     }
 
     /// At a server without jobs, a run is a grant that keeps its lock unavailable until the next one is due.
@@ -269,7 +272,8 @@ impl Start {
         let note = note.unwrap_or_else(|| Note::cleaned(""));
         let run =
             granted.answer.lease.map(|lease| RunId::Grant { name: self.name.clone(), lease, note });
-        session.report = run.map(|run| Report { run, outcome: RunOutcome::NotBegun });
+        let number = granted.number.clone();
+        session.report = run.map(|run| Report { run, outcome: RunOutcome::NotBegun, number });
         Ok((granted, session))
     }
 }

@@ -20,6 +20,7 @@
 //!
 //! [`SharedLease`] puts the machine behind a lock and wakes those that wait for it; [`keeper`] sends the renewals.
 
+pub(crate) mod comparison;
 pub(crate) mod keeper;
 mod session_wait;
 mod shared;
@@ -28,7 +29,7 @@ mod validity;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tenure_api::{LostEvent, RecalledEvent, Seconds};
+use tenure_api::{Comparison, LostEvent, OpenRequest, RecalledEvent, Seconds};
 use tenure_core::{LockName, Token};
 use tenure_runtime::Moment;
 
@@ -106,6 +107,10 @@ struct GrantRecord {
     stop: Option<Stop>,
     /// The end that the option `at_most` sets, which no renewal moves.
     ends_at: Option<Moment>,
+    /// The number of its request. `None`: comparisons do not state that it is held.
+    number: Option<u64>,
+    /// Whether the server may have upgraded it without this program's knowledge.
+    is_upgrading: bool,
 }
 
 impl GrantRecord {
@@ -185,11 +190,29 @@ impl LeaseMachine {
         self.extend(validity);
         self.grants.insert(
             id,
-            GrantRecord { tokens, phase: Phase::Held, recall: None, stop: None, ends_at: None },
+            GrantRecord {
+                tokens,
+                phase: Phase::Held,
+                recall: None,
+                stop: None,
+                ends_at: None,
+                number: None,
+                is_upgrading: false,
+            },
         );
         self.apply_earlier_losses(id, now);
         self.apply_earlier_recall(id, now);
         id
+    }
+
+    /// Comparisons state that the request with this number holds the grant.
+    pub(crate) fn set_number(&mut self, id: GrantId, number: u64) {
+        self.grant_mut(id).number = Some(number);
+    }
+
+    /// The program asks for an upgrade. A late copy of that request can be executed even after a refusal.
+    pub(crate) fn begin_upgrade(&mut self, id: GrantId) {
+        self.grant_mut(id).is_upgrading = true;
     }
 
     /// The server has upgraded a grant, which has these tokens now.
@@ -201,7 +224,9 @@ impl LeaseMachine {
         now: Moment,
     ) {
         self.extend(validity);
-        self.grant_mut(id).tokens = tokens;
+        let grant = self.grant_mut(id);
+        grant.tokens = tokens;
+        grant.is_upgrading = false;
         self.apply_earlier_losses(id, now);
     }
 
@@ -246,6 +271,16 @@ impl LeaseMachine {
             self.recent_losses.pop_front();
         }
         self.recent_losses.push_back(lost);
+    }
+
+    /// The server has answered a comparison.
+    pub(crate) fn compared(&mut self, result: &Comparison) {
+        let is_in =
+            |grant: &GrantRecord, list: &[u64]| grant.number.is_some_and(|it| list.contains(&it));
+        self.lose_where(|grant| is_in(grant, &result.lost), &LossReason::Unknown);
+        for id in self.find(|grant| is_in(grant, &result.released)) {
+            self.grant_mut(id).number = None;
+        }
     }
 
     /// The server reports the recall of a lock, perhaps before the answer that granted it.
@@ -373,6 +408,20 @@ impl LeaseMachine {
 
     pub(crate) fn tokens(&self, id: GrantId) -> &[(LockName, Token)] {
         &self.grants[&id].tokens
+    }
+
+    /// The grants that a comparison states as held.
+    pub(crate) fn compared_grants(&self, now: Moment) -> Vec<OpenRequest> {
+        let held = self.grants.iter().filter(|(id, _)| self.phase(**id, now) == Phase::Held);
+        let request = |(_, grant): (_, &GrantRecord)| {
+            let mut request = OpenRequest::new(grant.number?);
+            let locks = grant.tokens.iter().cloned();
+            request.holds =
+                locks.map(|(name, token)| tenure_api::HeldGrant { name, token }).collect();
+            request.upgrading = grant.is_upgrading;
+            Some(request)
+        };
+        held.filter_map(request).collect()
     }
 
     pub(crate) fn latest_recall(&self, id: GrantId) -> Option<&Recall> {

@@ -191,7 +191,11 @@ impl PoolCall {
             }
             _ => return Ok(granted),
         };
-        completed.await.inspect(|_| granted.pending.settle())
+        let mut completed = completed.await?;
+        granted.pending.settle();
+        // In a session, it is still the request that has waited.
+        completed.number = completed.number.and(granted.number);
+        Ok(completed)
     }
 }
 

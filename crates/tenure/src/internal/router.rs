@@ -168,6 +168,10 @@ impl Router {
                 let _open = self.begin_call();
                 self.in_turn(kind, attempt).await
             }
+            CallKind::Comparison => {
+                let route = self.current();
+                attempt(route.connection).await.map(|()| (route.number, route.number))
+            }
             CallKind::SessionWait => {
                 let mut waiting = Box::pin(self.in_turn(kind, attempt));
                 if let Some(result) =

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use tenure_api::{Grant, SessionUpdates};
@@ -28,6 +29,8 @@ struct Mailboxes {
 struct Mailbox {
     grant: Mutex<Option<Box<Grant>>>,
     has_news: Notify,
+    /// Whether its caller waits for news.
+    is_queued: AtomicBool,
 }
 
 /// Receives the news of one request until it is dropped.
@@ -96,6 +99,24 @@ impl Waiters {
         }
     }
 
+    /// The number and each lock of the requests that are in a queue, as far as this program knows.
+    pub(crate) fn queued(&self) -> Vec<(u64, LockName)> {
+        let mut queued = Vec::new();
+        for ((name, _), mailboxes) in &self.0.lock().by_wait {
+            let requests = mailboxes.iter().filter(|(_, mailbox)| mailbox.is_queued.load(Relaxed));
+            queued.extend(requests.filter_map(|(id, _)| Some((id.sequence()?, name.clone()))));
+        }
+        queued
+    }
+
+    /// Has the requests with these numbers sent again.
+    pub(crate) fn wake(&self, numbers: &[u64]) {
+        for number in numbers {
+            let mailbox = self.0.lock().by_request.get(&RequestId::numbered(*number)).cloned();
+            mailbox.inspect(|mailbox| mailbox.has_news.notify_one());
+        }
+    }
+
     /// Has all requests sent again.
     pub(crate) fn wake_all(&self) {
         let all: Vec<_> = self.0.lock().by_request.values().cloned().collect();
@@ -104,6 +125,11 @@ impl Waiters {
 }
 
 impl Waiter<'_> {
+    /// Records whether the last answer to its request was `waiting`, and no other copy was sent since.
+    pub(crate) fn set_queued(&self, is_queued: bool) {
+        self.mailbox.is_queued.store(is_queued, Relaxed);
+    }
+
     /// Waits for news. `None`: the request has to be sent again for its result.
     pub(crate) async fn news(&self) -> Option<Grant> {
         self.mailbox.has_news.notified().await;

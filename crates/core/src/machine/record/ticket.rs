@@ -67,6 +67,11 @@ impl RecordTicket {
         self.inner().session()
     }
 
+    /// Its number in [`Machine::numbered_requests`](crate::Machine::numbered_requests).
+    pub fn request_number(&self) -> Option<u64> {
+        self.inner().request_number(self.fields().attributes.as_deref())
+    }
+
     /// Its API key.
     pub fn key(&self) -> &KeyName {
         &self.inner().key

@@ -203,10 +203,10 @@ pub(crate) fn request_key<'a>(
     names: impl Iterator<Item = &'a LockName>,
     text: &RequestId,
 ) -> RequestKey {
-    let session_bytes = session.map(|id| id.0.to_le_bytes());
-    if let (Some(session), Some(number)) = (&session_bytes, text.sequence()) {
-        return RequestKey::of(&[b"numbered", session, &number.to_le_bytes()]);
+    if let Some((session, number)) = session.zip(text.sequence()) {
+        return numbered_key(session, number);
     }
+    let session_bytes = session.map(|id| id.0.to_le_bytes());
     let scope: &[u8] = session_bytes.as_ref().map_or(key.as_str().as_bytes(), |bytes| bytes);
     let kind: &[u8] = if session.is_some() { b"in session" } else { b"in key" };
     let mut names: Vec<&[u8]> = names.map(|name| name.as_str().as_bytes()).collect();
@@ -214,6 +214,11 @@ pub(crate) fn request_key<'a>(
     let mut parts = vec![kind, scope, text.as_str().as_bytes()];
     parts.append(&mut names);
     RequestKey::of(&parts)
+}
+
+/// The [`request_key`] of a number in a session.
+pub(crate) fn numbered_key(session: SessionId, number: u64) -> RequestKey {
+    RequestKey::of(&[b"numbered", &session.0.to_le_bytes(), &number.to_le_bytes()])
 }
 
 /// Stands for a level of a re-entrant grant whose request had no id.

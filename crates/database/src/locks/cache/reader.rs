@@ -38,12 +38,25 @@ impl Locks {
         name: &LockName,
     ) -> Result<RecordSnapshot, CallError> {
         let (mut pages, mut absent_before) = (self.known_pages(name), Vec::new());
+        let known =
+            self.known_entry(name).filter(|_| !self.context.reads_may_be_stale).and_then(|entry| {
+                let state =
+                    entry.state.lock().snapshot.as_ref().map(|it| (it.expected, it.order()));
+                Some(entry).zip(state)
+            });
         for _ in 0..READS_MAX {
             let read_at = self.context.now();
             let found = self.context.get(flows, &lock_key(name)).await?;
             let (snapshot, absent) =
                 self.snapshot_of(flows, name, &found, &mut pages, read_at).await?;
             if absent.is_empty() {
+                // A read that began after a state was known cannot return an earlier one, unless writes were lost.
+                if let Some((entry, (expected, order))) = known
+                    && snapshot.expected != expected
+                    && snapshot.order() <= order
+                {
+                    self.invalidate(&entry);
+                }
                 return Ok(snapshot);
             }
             // A page is deleted after the write that drops it, so the next read of the record should not refer to it.

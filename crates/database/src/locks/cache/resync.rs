@@ -2,13 +2,17 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
-use tenure_core::{LockName, Page, SubmitError};
+use tenure_core::{LockName, Page, SubmitError, Unready};
 
 use crate::context::read_error;
 use crate::locks::Locks;
 use crate::locks::views::lists::NAMES_MAX;
 use crate::scheduler::Flow;
+
+/// Delay before a failed read is repeated.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 impl Locks {
     /// All records will be observed next.
@@ -41,6 +45,20 @@ impl Locks {
         let snapshot = self.read_lock(flows, name).await.map_err(read_error)?;
         self.observe_foreign(name, snapshot);
         Ok(())
+    }
+
+    /// For a program without a server, which lists no records: reads again all locks that it has used.
+    pub(crate) fn reread_known(self: &Arc<Self>) {
+        let locks = self.clone();
+        self.context.spawn_until_stopped(async move {
+            for entry in locks.known_entries() {
+                while let Err(SubmitError::Unavailable(Unready::StoreDown | Unready::Overloaded)) =
+                    locks.reread(&entry.name).await
+                {
+                    locks.context.sleep(locks.context.jitter(RETRY_DELAY)).await;
+                }
+            }
+        });
     }
 
     /// Whether this revision of a record, or a later one, is known. Notes that the known one was seen.

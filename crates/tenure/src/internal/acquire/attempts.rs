@@ -104,13 +104,16 @@ async fn wait_for_news(
     wait_end: Option<Moment>,
 ) -> Result<Option<Grant>, Failure> {
     let ask_at = wait_end.map(|end| end.max(client.now()) + WAIT_END_DELAY);
-    tokio::select! {
+    waiter.set_queued(true);
+    let news = tokio::select! {
         biased;
         end = session.over() => Err(Denied::SessionEnded(end).into()),
         news = client.until(ask_at, waiter.news()) => {
             Ok(news.flatten().filter(|grant| grant.lease.is_some() && session.is_valid()))
         }
-    }
+    };
+    waiter.set_queued(false);
+    news
 }
 
 /// Lets a late attempt wait only for the time that its caller has left. A request that may wait stays one.

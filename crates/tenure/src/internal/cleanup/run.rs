@@ -11,6 +11,7 @@ use crate::error::LossReason;
 use crate::internal::call::Call;
 use crate::internal::calls::{FinishJob, Release, Renew};
 use crate::internal::lease::SessionState;
+use crate::internal::open_requests::RequestNumber;
 use crate::internal::retry::Backoff;
 use crate::internal::{Client, Denied, Failure};
 use crate::run_outcome::RunOutcome;
@@ -31,6 +32,8 @@ pub(crate) struct RunSession {
 pub(crate) struct Report {
     pub(crate) run: RunId,
     pub(crate) outcome: RunOutcome,
+    /// Keeps the run's request open until the server has the outcome.
+    pub(crate) number: Option<RequestNumber>,
 }
 
 /// How the server knows a run.

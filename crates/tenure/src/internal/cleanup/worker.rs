@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use tenure_api::{Code, ManyResult, ReleaseRequest};
+use tenure_api::{Code, CompareRequest, ManyResult, ReleaseRequest};
 use tenure_core::Lease;
 use tokio::sync::mpsc;
 
 use super::work::AbandonedWork;
 use super::{CleanupTask, PendingRelease, cancellations, must_repeat};
 use crate::internal::calls::{Release, ReleaseMany};
+use crate::internal::lease::comparison;
 use crate::internal::retry::Backoff;
 use crate::internal::{Client, Failure};
 
@@ -153,6 +154,10 @@ async fn run_single(client: &Client, task: CleanupTask) -> Option<CleanupTask> {
         }
         CleanupTask::FailWork(work) => {
             return work.end(client).await.map(CleanupTask::FailWork);
+        }
+        CleanupTask::ReportLostSession(session) => {
+            let _refused = comparison::send(client, session, CompareRequest::default()).await;
+            return None;
         }
         CleanupTask::Flush(_) => return None,
     };

@@ -155,9 +155,9 @@ impl Client {
         if !self.namespace.is_empty() {
             self.add_prefix(call.to_mut())?;
         }
-        // A session's wait is open for long, and would hide the outages of other calls.
-        let reachability =
-            self.options.reachability.as_ref().filter(|_| call.kind() != CallKind::SessionWait);
+        // A session's wait is open for long, and would hide the outages of other calls. A failed comparison is none.
+        let is_tracked = !matches!(call.kind(), CallKind::SessionWait | CallKind::Comparison);
+        let reachability = self.options.reachability.as_ref().filter(|_| is_tracked);
         let tracked =
             reachability.map(|watched| watched.begin(call.kind(), !call.hold().is_zero()));
         let arrival = self.route(&*call, late).await;

@@ -172,7 +172,7 @@ impl Pools {
             CallKind::Renewal => Pool::Renewals,
             CallKind::Ending => Pool::Endings,
             CallKind::SessionWait => Pool::SessionWaits,
-            CallKind::Read | CallKind::Upload => Pool::Transfers,
+            CallKind::Read | CallKind::Upload | CallKind::Comparison => Pool::Transfers,
             CallKind::Repeatable | CallKind::AtMostOnce => Pool::Calls,
         };
         let permit = self.permits[pool as usize].clone().acquire_owned().await;

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use tenure_api::{RenewRequest, Seconds};
+use tenure_api::{RenewRequest, Seconds, SessionRenewal};
 
-use super::{HeldGrant, SessionState, SharedLease, session_wait};
+use super::{HeldGrant, SessionState, SharedLease, comparison, session_wait};
+use crate::error::SessionEnd;
 use crate::internal::call::Call;
 use crate::internal::calls::{KeepAlive, Renew};
+use crate::internal::cleanup::CleanupTask;
 use crate::internal::failover::LATE;
 use crate::internal::retry::Backoff;
 use crate::internal::{Client, Denied, Failure, Obstacle, SessionEvent, logging};
@@ -47,6 +49,10 @@ pub(crate) fn keep_session(
             biased;
             () = keep(&own_client, &session.lease, &renew) => {}
             () = receive => {}
+            () = comparison::run(&own_client, &session) => {}
+        }
+        if session.ended() == Some(SessionEnd::Unknown) && session.is_valid() {
+            own_client.cleanup.add(CleanupTask::ReportLostSession(session.handle));
         }
     }));
 }
@@ -106,12 +112,15 @@ pub(crate) fn keep_alive<'a>(client: &'a Client, session: &'a SessionState) -> R
         if let Some(end) = answer.as_ref().err().and_then(Failure::session_end) {
             session.end(end);
         }
-        let kept = answer?;
+        let SessionRenewal { kept, compare, .. } = answer?;
         session.lease.update(|lease, now| {
             lease.renewed(sent, kept.valid_for.get());
             kept.lost.into_iter().for_each(|lost| lease.report_loss(lost));
             kept.recalled.iter().for_each(|recalled| lease.report_recall(recalled, now));
         });
+        if compare {
+            session.comparison_due.notify_one();
+        }
         Ok(())
     })
 }

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -16,6 +15,7 @@ use tokio::sync::Notify;
 
 use super::{GrantId, LeaseKind, LeaseMachine, Phase, Validity};
 use crate::error::{Loss, LossReason, SessionEnd};
+use crate::internal::open_requests::{OpenRequests, RequestNumber};
 use crate::internal::release::unsent::UnsentReleases;
 use crate::internal::waiters::{WaitKey, Waiter, Waiters};
 use crate::stop::Stop;
@@ -202,6 +202,8 @@ pub(crate) struct HeldGrant {
     pub(crate) release_id: Option<RequestId>,
     /// `None`: it has its own TTL.
     pub(crate) session: Option<Arc<SessionState>>,
+    /// Keeps its request open, until the release has succeeded or is left to the cleanup.
+    pub(crate) number: Mutex<Option<RequestNumber>>,
     /// The grants in whose work it was acquired, at any depth. Empty after its release.
     pub(crate) outer: Mutex<Vec<Arc<HeldGrant>>>,
 }
@@ -245,7 +247,8 @@ pub(crate) struct SessionState {
     pub(crate) lease: Arc<SharedLease>,
     pub(in crate::internal) waiters: Waiters,
     pub(in crate::internal) releases: UnsentReleases,
-    requests: AtomicU64,
+    pub(in crate::internal) requests: OpenRequests,
+    pub(super) comparison_due: Notify,
 }
 
 impl SessionState {
@@ -264,14 +267,9 @@ impl SessionState {
             lease,
             waiters: Waiters::default(),
             releases: UnsentReleases::default(),
-            requests: AtomicU64::new(1),
+            requests: OpenRequests::default(),
+            comparison_due: Notify::new(),
         }
-    }
-
-    /// The ID of the next request. IDs rise, so that the server need not remember each of them.
-    pub(crate) fn next_request(&self) -> RequestId {
-        let number = self.requests.fetch_add(1, Ordering::Relaxed);
-        RequestId::new(format!("seq-{number:010}")).expect("14 letters and digits are a request id")
     }
 
     /// Why it has ended, if it has.

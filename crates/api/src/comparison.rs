@@ -1,0 +1,95 @@
+//! The comparison of a client's open requests with those that are stored, which finds lost writes.
+
+use serde::{Deserialize, Serialize};
+use tenure_core::{LockName, SessionHandle};
+use utoipa::ToSchema;
+
+use crate::session::{HeldGrant, KeptAlive};
+use crate::wire;
+
+/// The response to a keep-alive.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct SessionRenewal {
+    /// The session.
+    #[serde(flatten)]
+    pub kept: KeptAlive,
+    /// Whether the client should send a comparison now; absent if the server does not have that route.
+    #[serde(default)]
+    pub compare: bool,
+}
+
+impl From<KeptAlive> for SessionRenewal {
+    fn from(kept: KeptAlive) -> Self {
+        SessionRenewal { kept, compare: true }
+    }
+}
+
+/// `POST /v1/sessions/{id}/compare`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct CompareRequest {
+    /// The session's handle; it may be in the header `Tenure-Session` instead.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
+    #[schema(value_type = Option<String>)]
+    pub session: Option<SessionHandle>,
+    /// Open requests with up to 1,024 locks. **It must have all that are in the range or in `differences`**, because
+    /// the server cancels the others.
+    #[serde(default)]
+    pub requests: Vec<OpenRequest>,
+    /// The lowest number of the range.
+    #[serde(default)]
+    pub from: u64,
+    /// The number after the range; at most that of the session's next request.
+    #[serde(default)]
+    pub below: u64,
+    /// The `differences` of the last response.
+    #[serde(default)]
+    pub differences: Vec<OpenRequest>,
+}
+
+/// A request that may hold locks or wait for them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct OpenRequest {
+    /// The number in its ID, `seq-<number>`.
+    pub number: u64,
+    /// Its locks, if the client relies on its grant.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub holds: Vec<HeldGrant>,
+    /// Whether an upgrade may have raised a token of `holds`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub upgrading: bool,
+    /// Its locks, if the client knows that it is in the queue.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
+    pub waits: Vec<LockName>,
+}
+
+impl OpenRequest {
+    /// A request of which only the number is stated.
+    pub fn new(number: u64) -> Self {
+        OpenRequest { number, ..OpenRequest::default() }
+    }
+
+    /// How much it counts towards the size of a comparison: the number of its locks, and at least 1.
+    pub fn size(&self) -> usize {
+        (self.holds.len() + self.waits.len()).max(1)
+    }
+}
+
+/// The result of a comparison. Requests are named by their numbers.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct Comparison {
+    /// What differs for the first time. Send it unchanged with the next comparison.
+    pub differences: Vec<OpenRequest>,
+    /// The requests whose grants are gone. Their work must stop.
+    pub lost: Vec<u64>,
+    /// The requests whose grants were released, perhaps by another program. Send no `holds` for them any more.
+    pub released: Vec<u64>,
+    /// The requests that are not in the queue. Send them again.
+    pub repeat: Vec<u64>,
+}

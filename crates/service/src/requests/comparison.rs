@@ -1,0 +1,198 @@
+//! Compares the open requests of a session's client with those that are stored, because a lost write causes no event.
+//!
+//! The client's list is old when it arrives. If it says that a lock is held and the storage has no such grant, the
+//! client may just have released it. So a difference is first returned to the client, and has an effect only if the next
+//! comparison still says the same. That one was made after the storage was read, so the client held the lock all the
+//! time. Likewise, a stored request that the next list lacks was closed, and will never be wanted again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures::future::{BoxFuture, try_join_all};
+use futures::{FutureExt, StreamExt, stream};
+use tenure_api::{BadReason, CompareRequest, Comparison, OpenRequest};
+use tenure_core::{
+    Agreement, Cancel, Command, LockName, Refusal, RequestId, SessionEnd, SessionHandle, SessionId,
+    StatedState, Statement,
+};
+
+use crate::host::{CountedEvent, LostWrite, LostWriteKind};
+use crate::{Error, Identity, Service};
+
+/// The locks of one comparison.
+const LOCKS_MAX: usize = 1_024;
+/// The stored requests that one comparison finds missing from the client's list.
+const UNLISTED_MAX: usize = 256;
+/// Requests that are compared at once.
+const CONCURRENT_MAX: usize = 64;
+/// Whatever takes longer is left to a later comparison, so that the client takes no slow record for an outage.
+const DURATION_MAX: Duration = Duration::from_secs(3);
+
+/// One request, with what its client says about each of its locks.
+struct Candidate {
+    request: OpenRequest,
+    statements: Vec<Statement>,
+    /// Whether the last comparison has found that it differs.
+    has_differed: bool,
+}
+
+impl Service {
+    /// Reports the grants and waits that the storage lacks, and cancels stored requests that the client has closed.
+    pub fn compare<'a>(
+        &'a self,
+        identity: &'a Identity,
+        request: CompareRequest,
+    ) -> BoxFuture<'a, Result<Comparison, Error>> {
+        Box::pin(async move {
+            let session = self.check_comparison(identity, &request).await?;
+            let mut candidates = listed(session.id, &request);
+            let stored = self.backend.numbered_requests(session.id)?;
+            candidates.extend(unlisted(session.id, &request, stored));
+            candidates
+                .retain(|it| it.statements.iter().all(|it| identity.covers(it.name.as_str())));
+            let results = stream::iter(candidates).map(|it| self.agreement_of(it).boxed());
+            let time_is_over = self.runtime.sleep(DURATION_MAX);
+            let mut results = results.buffer_unordered(CONCURRENT_MAX).take_until(time_is_over);
+            let mut comparison = Comparison::default();
+            while let Some(result) = results.next().await {
+                if let Some((candidate, agreement)) = result {
+                    self.conclude(identity, session, candidate, agreement, &mut comparison);
+                }
+            }
+            Ok(comparison)
+        })
+    }
+
+    /// A client compares only while its session is valid, so the storage must know that session.
+    async fn check_comparison(
+        &self,
+        identity: &Identity,
+        request: &CompareRequest,
+    ) -> Result<SessionHandle, Error> {
+        let session = request.session.ok_or_else(|| Error::missing("session"))?;
+        for (field, list) in
+            [("requests", &request.requests), ("differences", &request.differences)]
+        {
+            if list.iter().map(OpenRequest::size).sum::<usize>() > LOCKS_MAX {
+                let detail = format!("`{field}` must have at most {LOCKS_MAX} locks");
+                return Err(Error::field(field, BadReason::Range, detail));
+            }
+        }
+        let Err(end) = self.backend.verify_session(&session).await? else { return Ok(session) };
+        if end == SessionEnd::Unknown {
+            self.count_lost_write(identity, LostWriteKind::Session, session.id, None);
+        }
+        Err(Error::refusal(Refusal::SessionEnded(end), identity))
+    }
+
+    /// `None`: one of its locks could not be read.
+    async fn agreement_of(&self, candidate: Candidate) -> Option<(Candidate, Agreement)> {
+        let of_locks = candidate.statements.iter().map(|stated| self.backend.compare(stated));
+        let of_locks = try_join_all(of_locks).await.ok()?.into_iter();
+        // Over a database, a request for several locks is in only one of their queues.
+        let is_waiting = !candidate.request.waits.is_empty();
+        let agreement = if is_waiting { of_locks.min() } else { of_locks.max() };
+        Some((candidate, agreement?))
+    }
+
+    fn conclude(
+        &self,
+        identity: &Identity,
+        session: SessionHandle,
+        candidate: Candidate,
+        agreement: Agreement,
+        comparison: &mut Comparison,
+    ) {
+        let Candidate { request, statements, has_differed } = candidate;
+        let kind = match (agreement, statements[0].state) {
+            (Agreement::Same, _) => return,
+            (Agreement::Released, _) => return comparison.released.push(request.number),
+            _ if !has_differed => return comparison.differences.push(request),
+            (_, StatedState::Holds(_) | StatedState::Upgrades(_)) => {
+                comparison.lost.push(request.number);
+                LostWriteKind::Grant
+            }
+            (_, StatedState::Waits) => {
+                comparison.repeat.push(request.number);
+                LostWriteKind::Waiter
+            }
+            (_, StatedState::Closed) => {
+                self.backend.submit_later(Command::Cancel(Box::new(Cancel {
+                    caller: identity.caller(),
+                    names: statements.iter().map(|stated| stated.name.clone()).collect(),
+                    session: Some(session),
+                    request: RequestId::numbered(request.number),
+                })));
+                LostWriteKind::Release
+            }
+        };
+        if agreement == Agreement::Unexplained {
+            self.count_lost_write(identity, kind, session.id, Some(&statements[0].name));
+        }
+    }
+
+    fn count_lost_write(
+        &self,
+        identity: &Identity,
+        kind: LostWriteKind,
+        session: SessionId,
+        lock: Option<&LockName>,
+    ) {
+        self.host.count(CountedEvent::WriteLost(LostWrite {
+            kind,
+            key: &identity.name,
+            session,
+            lock,
+        }));
+    }
+}
+
+/// The requests of which the client says that they hold or wait.
+fn listed(session: SessionId, comparison: &CompareRequest) -> Vec<Candidate> {
+    let earlier = BTreeMap::from_iter(comparison.differences.iter().map(|it| (it.number, it)));
+    let candidate = |request: &OpenRequest| {
+        let number = request.number;
+        let holds = if request.upgrading { StatedState::Upgrades } else { StatedState::Holds };
+        let held = request.holds.iter().map(|lock| (&lock.name, holds(lock.token)));
+        let awaited = request.waits.iter().map(|name| (name, StatedState::Waits));
+        let statement = |(name, state): (&LockName, _)| Statement {
+            session,
+            number,
+            name: name.clone(),
+            state,
+        };
+        Candidate {
+            request: request.clone(),
+            statements: held.chain(awaited).map(statement).collect(),
+            has_differed: earlier.get(&number) == Some(&request),
+        }
+    };
+    comparison.requests.iter().map(candidate).collect()
+}
+
+/// The stored requests that the client would have listed if they were open.
+fn unlisted(
+    session: SessionId,
+    comparison: &CompareRequest,
+    stored: Vec<(u64, LockName)>,
+) -> Vec<Candidate> {
+    let open = BTreeSet::from_iter(comparison.requests.iter().map(|it| it.number));
+    let earlier = comparison.differences.iter().filter(|it| **it == OpenRequest::new(it.number));
+    let earlier = BTreeSet::from_iter(earlier.map(|it| it.number));
+    let range = comparison.from..comparison.below;
+    // Those that have differed come first, so that the limit does not leave them out.
+    let mut found: BTreeMap<(bool, u64), Vec<Statement>> = BTreeMap::new();
+    for (number, name) in stored.into_iter().filter(|(number, _)| !open.contains(number)) {
+        let is_new = !earlier.contains(&number);
+        if !is_new || range.contains(&number) {
+            let statement = Statement { session, number, name, state: StatedState::Closed };
+            found.entry((is_new, number)).or_default().push(statement);
+        }
+    }
+    let candidate = |((is_new, number), statements): ((bool, u64), _)| Candidate {
+        request: OpenRequest::new(number),
+        statements,
+        has_differed: !is_new,
+    };
+    found.into_iter().take(UNLISTED_MAX).map(candidate).collect()
+}
