@@ -88,7 +88,7 @@ export class Acquisition {
       const reply = await this.#awaitResult(session, request);
       if (reply?.kind === "done") {
         while (!session.check() && !session.ending) await request.news.take(Infinity, this.#signal);
-        holding = session.admit(reply.body, this.#claim);
+        holding = session.admit(request.number, reply.body, this.#claim);
       } else if (reply) {
         session.noteRejection(reply.rejection);
         this.#throwIfFinal(reply.rejection, outer);
@@ -97,13 +97,14 @@ export class Acquisition {
     } finally {
       session.unregister(request);
       if (!holding && request.needsCancellation) await this.#cancel(session, request);
+      else if (!holding) session.comparisons.close(request.number);
     }
   }
 
   /** Only a caller that gives up waits for it. Otherwise the server ends the wait by itself. */
-  async #cancel(session: Session, { id, names }: LockRequest): Promise<void> {
+  async #cancel(session: Session, { number, names }: LockRequest): Promise<void> {
     const { aborted, reason } = this.#signal;
-    const cancelled = session.cancel(id, names);
+    const cancelled = session.cancel(number, names);
     if (aborted && reason !== TIME_IS_OVER) await within(CLEANUP_MAX_MS, cancelled);
   }
 
@@ -119,7 +120,9 @@ export class Acquisition {
       this.#holders = reply.rejection.holders ?? this.#holders ?? [];
       if (this.#leftMs <= 0) return reply;
       if (!session.news.isSupported) continue;
+      request.isWaiting = true;
       const news = await request.news.take(this.#leftMs + WAIT_TOLERANCE_MS, signal);
+      request.isWaiting = false;
       if (typeof news === "object" && session.news.isSupported) return { kind: "done", body: news };
     }
     return undefined;

@@ -155,10 +155,11 @@ export class JobRun implements Issuer {
         .catch((error) => this.#allowSessionOfClient(error));
       if (!session) return undefined;
       session.isReserved = true;
+      const number = session.nextNumber();
       const id = {
         name: this.#serverName,
         session: session.opened.session,
-        request_id: toRequestId(session.nextNumber()),
+        request_id: toRequestId(number),
       };
       const reply = await this.#sendStart(id, nesting, continuation);
       let pauseMs = backoffMs(round);
@@ -170,7 +171,7 @@ export class JobRun implements Issuer {
       } else if (reply.body.grant) {
         this.#pending = id;
         await session.awaitValidity(signal);
-        const holding = session.admit(reply.body.grant, this.#claim, { id, issuer: this });
+        const holding = session.admit(number, reply.body.grant, this.#claim, { id, issuer: this });
         if (holding && reply.body.scheduled_at) holding.scheduledAt = Date.parse(reply.body.scheduled_at);
         if (holding) return holding;
       } else {
@@ -180,6 +181,7 @@ export class JobRun implements Issuer {
         this.#limitAfter(pauseMs + 2 * this.#holdMs);
       }
       await within(Infinity, this.#undo(), signal);
+      session.comparisons.close(number);
       await pause(pauseMs, signal);
     }
   }

@@ -24,7 +24,9 @@ export class NoticeRouter {
   }
 
   unsubscribe(holding: Holding): void {
-    for (const lock of holding.serverLocks) this.#holdings.delete(keyOf(lock));
+    // After a lost write, a later grant can have the same token.
+    for (const key of holding.serverLocks.map(keyOf))
+      if (this.#holdings.get(key) === holding) this.#holdings.delete(key);
   }
 
   publish({ lost, recalled }: Notices): void {

@@ -110,9 +110,9 @@ export class RemoteBackend implements Backend {
   /** Returns nothing if the session had ended, which does not use up the handle. */
   async #resumeIn(session: Session, claim: Claim, lease: string, signal: Signal): Promise<Holding | undefined> {
     const [name] = claim.names;
-    const request_id = toRequestId(session.nextNumber());
+    const number = session.nextNumber();
     try {
-      const body = { lease, session: session.opened.session, request_id };
+      const body = { lease, session: session.opened.session, request_id: toRequestId(number) };
       const reply = await this.#repeat(calls.handOver(this.settings.prefix.add(name), body), signal);
       if (reply.kind === "rejected") {
         session.noteRejection(reply.rejection);
@@ -120,11 +120,11 @@ export class RemoteBackend implements Backend {
         throw reply.rejection.status === 410 ? new LockLostError(name, reply.rejection) : toError(reply.rejection);
       }
       await session.awaitValidity(signal);
-      const holding = session.admit(reply.body, claim);
+      const holding = session.admit(number, reply.body, claim);
       if (!holding) throw new LockLostError(name, session.ending);
       return holding;
     } catch (error) {
-      await within(CLEANUP_MAX_MS, session.cancel(request_id, claim.names));
+      await within(CLEANUP_MAX_MS, session.cancel(number, claim.names));
       throw error;
     }
   }

@@ -12,7 +12,7 @@ export function toRequestId(number: number): string {
 
 /** One acquire with one ID, over all its attempts. */
 export class LockRequest {
-  readonly id: string;
+  readonly number: number;
   readonly owner: string;
   readonly names: Claim["names"];
   /** From the dispatcher. `changed` means that the session has ended. */
@@ -22,6 +22,8 @@ export class LockRequest {
   /** Whether it waits for its first attempt, in a session that has not ended. */
   isUnsent = true;
   isInFlight = false;
+  /** Whether the server has queued it, and no news has come since. */
+  isWaiting = false;
   /** Whether an attempt has left it at the server, or may have. */
   mayExist = false;
   failure: Failure | undefined;
@@ -31,12 +33,12 @@ export class LockRequest {
   constructor(number: number, claim: Claim, prefix: Prefix, waitUntil: number, under: string | undefined) {
     const { names, permits, weight, shared, note, atLeast, lockDelay = 0 } = claim;
     const terms = permits ? { permits, weight } : { mode: shared ? "shared" : undefined };
-    this.id = toRequestId(number);
+    this.number = number;
     this.owner = claim.ownerPrefix + number;
     this.names = names;
     this.#waitUntil = claim.wait > 0 ? waitUntil : undefined;
     this.#body = {
-      request_id: this.id,
+      request_id: toRequestId(number),
       owner: this.owner,
       // Names are sent in the body, because proxies change paths such as `a/../b`.
       locks: names.map((name) => ({ name: prefix.add(name), ...terms })),

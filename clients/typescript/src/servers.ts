@@ -137,7 +137,8 @@ export class Servers {
   }
 
   /** A holder stays at an overloaded server, which still renews its session but may refuse new connections. */
-  #mustMove({ pauseMs, isOverload, isSlow }: Failure, { isKeepAlive, holdMs }: Call<unknown>): boolean {
+  #mustMove({ pauseMs, isOverload, isSlow }: Failure, { isKeepAlive, isOptional, holdMs }: Call<unknown>): boolean {
+    if (isOptional) return false;
     if (!isOverload) return pauseMs === undefined && !isSlow;
     return isKeepAlive || (!holdMs && this.grants === 0);
   }

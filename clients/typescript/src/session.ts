@@ -1,6 +1,7 @@
 import { randomUUID } from "node:crypto";
 import type { Claim } from "./arguments.js";
 import { backoffMs, now } from "./clock.js";
+import { Comparisons } from "./comparisons.js";
 import { Dispatcher } from "./dispatcher.js";
 import type { Problem } from "./errors.js";
 import { Holding, type Issuer } from "./holding.js";
@@ -9,7 +10,7 @@ import { NewsReader } from "./news.js";
 import { NoticeRouter } from "./notices.js";
 import { Outbox } from "./outbox.js";
 import { Pool, type RequestKind } from "./pool.js";
-import type { LockRequest } from "./request.js";
+import { type LockRequest, toRequestId } from "./request.js";
 import { retryDelayMs, type Servers } from "./servers.js";
 import type { Settings } from "./settings.js";
 import type { Cancel, Signal } from "./signals.js";
@@ -58,11 +59,12 @@ export class Session implements Issuer {
   readonly pool = new Pool();
   readonly dispatcher = new Dispatcher(this);
   readonly news: NewsReader;
+  readonly comparisons: Comparisons;
   /** Why this client no longer renews it. */
   ending: Problem | undefined;
   /** Whether it belongs to the run of a job, which ends it. */
   isReserved = false;
-  readonly #holdings = new Map<Holding, ThreadTask | undefined>();
+  readonly #holdings = new Map<Holding, { number: number; release: ThreadTask | undefined }>();
   readonly #notices = new NoticeRouter();
   readonly #releases = new Outbox<Target | Cancellation, Outcome<Released>>(this.pool, "release", {
     countLocks: (entry) => ("names" in entry ? entry.names.length : 1),
@@ -78,7 +80,6 @@ export class Session implements Issuer {
   #wasInvalid = false;
   /** Why keep-alives have failed since the last success. */
   #failure: Error | undefined;
-  #lastNumber = 0;
   #unusedTicks = 0;
   #cancelTick: Cancel | undefined;
 
@@ -87,10 +88,11 @@ export class Session implements Issuer {
     this.settings = settings;
     this.opened = opened;
     this.news = new NewsReader(this);
-    const onRenewal = (renewal: Renewal) => this.#applyRenewal(renewal);
-    if (settings.renewInThread) this.#thread = new ThreadTask(settings.warn, onRenewal);
+    this.comparisons = new Comparisons(this);
+    if (settings.renewInThread)
+      this.#thread = new ThreadTask(settings.warn, (renewal) => this.#applyRenewal(renewal, this.#thread));
     this.#keepAlives = new KeepAlives(servers, opened, {
-      onRenewal,
+      onRenewal: (renewal) => this.#applyRenewal(renewal),
       onScheduled: (dueAt) =>
         this.#thread?.assign({ startAt: dueAt + this.#threadDelayMs, opened, access: servers.transferable }),
       // A socket that is connecting keeps the process alive, so the attempts of an idle client must not overlap for ever.
@@ -113,13 +115,15 @@ export class Session implements Issuer {
     for (let round = 0; !this.check() && !this.ending; round++) await pause(backoffMs(round), signal);
   }
 
+  /** The request is open until `cancel`, `dismiss` or its caller closes it. */
   nextNumber(): number {
     this.#unusedTicks = 0;
-    return ++this.#lastNumber;
+    return this.comparisons.open();
   }
 
   register(request: LockRequest): void {
     this.requests.set(request.owner, request);
+    this.comparisons.update(request.number, request);
     if (!this.ending) this.news.start();
   }
 
@@ -135,7 +139,7 @@ export class Session implements Issuer {
   }
 
   /** Returns nothing for a grant that is over when it arrives. */
-  admit(granted: Granted, claim: Claim, run?: { id: RunId; issuer: Issuer }): Holding | undefined {
+  admit(number: number, granted: Granted, claim: Claim, run?: { id: RunId; issuer: Issuer }): Holding | undefined {
     if (!this.check() || this.#notices.isLost(granted)) return undefined;
     const holding = new Holding(granted, claim, run?.issuer ?? this);
     let release: ThreadTask | undefined;
@@ -148,7 +152,8 @@ export class Session implements Issuer {
         sessionTask: this.#thread.id,
       });
     }
-    this.#holdings.set(holding, release);
+    this.#holdings.set(holding, { number, release });
+    this.comparisons.update(number, holding);
     this.servers.grants++;
     this.#notices.subscribe(holding);
     this.news.start();
@@ -159,8 +164,9 @@ export class Session implements Issuer {
     this.#notices.publish(notices);
   }
 
-  noteRejection(rejection: Rejection): void {
+  noteRejection(rejection: Rejection, receivedAt = now()): void {
     if (rejection.code !== "session_ended" || this.ending) return;
+    this.#reportIfForgotten(rejection, receivedAt);
     this.#stop({ ...rejection, reason: rejection.code });
     if (rejection.reason === "unknown") this.servers.noteUnknownSession();
   }
@@ -180,23 +186,23 @@ export class Session implements Issuer {
 
   /** Forgets a grant, which `free` ends at the server. */
   async dismiss(holding: Holding, free: () => Promise<Reply<unknown> | undefined>): Promise<Rejection | undefined> {
-    const threadTask = this.#holdings.get(holding);
+    const held = this.#holdings.get(holding);
     if (this.#holdings.delete(holding)) this.servers.grants--;
     this.#notices.unsubscribe(holding);
     const reply = await free();
-    threadTask?.withdraw();
+    held?.release?.withdraw();
+    if (held) this.comparisons.close(held.number);
+    if (reply?.kind === "rejected") this.#reportIfForgotten(reply.rejection, now());
     if (this.#isAbandoned) this.servers.disconnect();
     return reply?.kind === "rejected" && this.ending?.reason !== "closed" ? reply.rejection : undefined;
   }
 
-  async cancel(request_id: string, shortNames: string[]): Promise<void> {
+  async cancel(number: number, shortNames: string[]): Promise<void> {
     const names = shortNames.map((name) => this.settings.prefix.add(name));
-    let outcome: Outcome<Released> | undefined;
-    // Hundreds of single writes at one server would keep another from writing the lock.
-    do outcome = await this.#releases.send({ request_id, names });
-    while (outcome?.kind === "failed" && outcome.isSlow);
-    if (outcome && (await replyOrPause(outcome, 0))) return;
-    await this.#repeat("cancel", this.#releaseCall({ request_id, names }), () => !this.ending);
+    this.comparisons.update(number, undefined);
+    const reply = await this.#deliverCancellation({ request_id: toRequestId(number), names });
+    this.comparisons.close(number);
+    if (reply?.kind === "rejected") this.#reportIfForgotten(reply.rejection, now());
   }
 
   handOver({ name, lease }: Holding, ttlMs: number): Promise<Reply<Granted> | undefined> {
@@ -248,6 +254,17 @@ export class Session implements Issuer {
     return isUncertain && isForgotten ? undefined : reply;
   }
 
+  async #deliverCancellation(cancellation: Cancellation): Promise<Reply<Released> | undefined> {
+    let outcome: Outcome<Released> | undefined;
+    // Hundreds of single writes at one server would keep another from writing the lock.
+    do outcome = await this.#releases.send(cancellation);
+    while (outcome?.kind === "failed" && outcome.isSlow);
+    return (
+      (outcome && (await replyOrPause(outcome, 0))) ??
+      (await this.#repeat("cancel", this.#releaseCall(cancellation), () => !this.ending))
+    );
+  }
+
   #releaseCall(entry: Target | Cancellation): Call<Released> {
     return calls.release("lease" in entry ? entry : { session: this.opened.session, ...entry });
   }
@@ -274,6 +291,11 @@ export class Session implements Issuer {
       );
   }
 
+  #reportIfForgotten({ code, reason }: Rejection, receivedAt: number): void {
+    const wasValid = !this.ending && receivedAt < this.#validUntil;
+    if (code === "session_ended" && reason === "unknown" && wasValid) this.comparisons.sendLast();
+  }
+
   #stop(ending: Problem): void {
     if (this.ending) return;
     this.ending = ending;
@@ -282,6 +304,7 @@ export class Session implements Issuer {
     this.#cancelTick?.();
     this.#keepAlives.stop();
     this.#thread?.withdraw();
+    this.comparisons.stop();
     this.news.stop();
     for (const holding of this.#holdings.keys()) holding.lose(ending);
     this.wakeRequests();
@@ -311,24 +334,32 @@ export class Session implements Issuer {
     return false;
   }
 
-  #applyRenewal({ outcome, sentAt, receivedAt }: Renewal): void {
+  #applyRenewal({ outcome, sentAt, receivedAt }: Renewal, thread?: ThreadTask): void {
     receiveReports();
     if (outcome.kind === "failed") {
       this.#failure = outcome.error;
     } else if (outcome.kind === "rejected") {
       this.#failure = toCause(outcome.rejection);
-      this.noteRejection(outcome.rejection);
+      this.noteRejection(outcome.rejection, receivedAt);
     } else {
       this.applyNotices(outcome.body);
       // Before the validity grows: what has expired in the meantime stays lost.
       this.#checkAt(receivedAt);
       this.#failure = undefined;
       this.#extend(sentAt, outcome.body.valid_for);
+      if (outcome.body.compare) this.#compare(thread);
       if (!this.#wasInvalid) return;
       this.#wasInvalid = false;
       this.wakeRequests();
       detach(() => this.#tick());
     }
+  }
+
+  /** The sender of the keep-alive also sends the comparison. */
+  #compare(thread: ThreadTask | undefined): void {
+    if (this.ending) return;
+    if (thread) this.comparisons.sendInThread(thread.id);
+    else this.comparisons.send();
   }
 
   #extend(sentAt: number, validForSeconds: number): void {

@@ -6,7 +6,7 @@ import { backoffMs, now } from "./clock.js";
 import { KeepAlives } from "./keep-alives.js";
 import { Servers } from "./servers.js";
 import type { Cancel } from "./signals.js";
-import type { Order, Release, Report } from "./thread.js";
+import type { Compare, Order, Release, Report } from "./thread.js";
 import { after, inForeground } from "./waiting.js";
 import { calls, type Opened } from "./wire.js";
 
@@ -24,7 +24,9 @@ port.on("message", ({ id, task, sentAt, wallSentAt }: Order) => {
   // By how much the clock of the event loop is ahead of this thread's.
   const leadMs = sentAt + Math.max(Date.now() - wallSentAt, 0) - now();
   const startAt = task.startAt - leadMs;
-  if ("target" in task) {
+  if ("comparison" in task) {
+    void compare(id, task);
+  } else if ("target" in task) {
     tasks.set(
       id,
       after(startAt - now(), () => release(task, 0)),
@@ -41,8 +43,8 @@ void inForeground(new Promise(() => {}));
 function renew(id: number, servers: Servers, opened: Opened, startAt: number, leadMs: number): Cancel {
   const keepAlives = new KeepAlives(servers, opened, {
     onRenewal({ outcome, sentAt, receivedAt }) {
-      const renewal = { outcome, sentAt: sentAt + leadMs, receivedAt: receivedAt + leadMs };
-      port.postMessage({ id, renewal } satisfies Report);
+      const result = { outcome, sentAt: sentAt + leadMs, receivedAt: receivedAt + leadMs };
+      port.postMessage({ id, result } satisfies Report);
     },
   });
   keepAlives.schedule(startAt);
@@ -62,6 +64,11 @@ async function release(task: Release, failures: number): Promise<void> {
   const outcome = await sessions.get(sessionTask)?.send<object>(call);
   if (!outcome || outcome.kind === "done" || outcome.rejection?.status === 410) return;
   after(backoffMs(failures), () => release(task, failures + 1));
+}
+
+async function compare(id: number, { comparison, opened, sessionTask }: Compare): Promise<void> {
+  const result = await sessions.get(sessionTask)?.send(calls.compare(opened, comparison));
+  if (result) port.postMessage({ id, result } satisfies Report);
 }
 
 function warnOfBlockedLoop(): void {

@@ -10,7 +10,7 @@ import { THREAD_SOURCE } from "./generated/thread-source.js";
 import type { Renewal } from "./keep-alives.js";
 import type { Access, Warn } from "./settings.js";
 import { detach } from "./waiting.js";
-import type { Opened, RunId, Target } from "./wire.js";
+import type { Compared, Comparison, Opened, Outcome, RunId, Target } from "./wire.js";
 
 const RESTART_DELAY_MS = 60_000;
 /** Both threads must read the same wall clock, also if the tests of a caller replace `Date.now`. */
@@ -18,25 +18,27 @@ const SystemDate: DateConstructor = runInNewContext("Date");
 
 /** The grant of a job has a `run`. */
 export type Release = { target: Target; run: RunId | undefined; sessionTask: number };
-/** Renew a session, or release a lease of it. All times in messages are by the clock of the event loop. */
-export type Task = { startAt: number } & ({ opened: Opened; access: Access } | Release);
+export type Compare = { comparison: Comparison; opened: Opened; sessionTask: number };
+/** Renew a session, release a lease of it, or send a comparison. All times in messages are by the clock of the event loop. */
+export type Task = { startAt: number } & ({ opened: Opened; access: Access } | Release | Compare);
 /** Without a task, it withdraws the one with this ID. */
 export type Order = { id: number; task: Task | undefined; sentAt: number; wallSentAt: number };
-export type Report = { id: number; renewal: Renewal };
+type Result = Renewal | Outcome<Compared>;
+export type Report = { id: number; result: Result };
 
-const receivers = new Map<number, (renewal: Renewal) => void>();
+const receivers = new Map<number, (result: Result) => void>();
 let port: MessagePort | undefined;
 let startedAt = -Infinity;
 let lastId = 0;
 let isReceiving = false;
 
-export class ThreadTask {
+export class ThreadTask<T extends Result = Renewal> {
   readonly id = ++lastId;
   readonly #warn: Warn;
 
-  constructor(warn: Warn, receive?: (renewal: Renewal) => void) {
+  constructor(warn: Warn, receive?: (result: T) => void) {
     this.#warn = warn;
-    if (receive) receivers.set(this.id, receive);
+    if (receive) receivers.set(this.id, (result) => receive(result as T));
   }
 
   /** Replaces the previous task. */
@@ -71,7 +73,7 @@ export function receiveReports(): boolean {
     for (;;) {
       const report: Report | undefined = port && receiveMessageOnPort(port)?.message;
       if (!report) return true;
-      receivers.get(report.id)?.(report.renewal);
+      receivers.get(report.id)?.(report.result);
     }
   } finally {
     isReceiving = false;

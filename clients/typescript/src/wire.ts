@@ -5,7 +5,7 @@ import { type CycleMember, DeadlockError, type Holder, LockHeldError, type Probl
 
 export type LockToken = { name: string; token: number };
 export type Notices = { lost?: (LockToken & Problem)[]; recalled?: (LockToken & Problem & { within: number })[] };
-export type Renewed = Notices & { valid_for: number };
+export type Renewed = Notices & { valid_for: number; compare?: boolean };
 /** An older server returns no `cursor`. */
 export type Opened = Renewed & { id: string; session: string; ttl: number; cursor?: string };
 /** The grant of a release or renewal. */
@@ -13,6 +13,11 @@ export type Target = { lease: string; name: string | undefined };
 export type Cancellation = { request_id: string; names: string[] };
 export type Granted = { lease: string; owner: string } & (LockToken | { locks: LockToken[] });
 export type News = Notices & { cursor: string; granted: Granted[]; changed?: { owner: string }[]; resync?: boolean };
+export type OpenRequest = { number: number; holds?: LockToken[]; waits?: string[] };
+/** It has further fields, which only the server reads. */
+export type Difference = { number: number };
+export type Comparison = { requests: OpenRequest[]; from: number; below: number; differences: Difference[] };
+export type Compared = { differences: Difference[]; lost: number[]; released: number[]; repeat: number[] };
 export type View = { holders: Holder[]; cursor: string };
 export type Released = { released: boolean };
 export type Result<T> = { grant: T } | { release: T } | { error: Rejection };
@@ -69,6 +74,8 @@ export interface Call<T> {
   /** How long the server may hold the response back. */
   holdMs?: number;
   isKeepAlive?: boolean;
+  /** Its failure causes no move. */
+  isOptional?: boolean;
   /** Called at a move, which otherwise ends a request that is held back. */
   onMove?: () => void;
   isSuccess(body: Partial<T>): boolean;
@@ -95,6 +102,14 @@ export const calls = {
     isKeepAlive: true,
     body: { session },
     isSuccess: (body) => typeof body.valid_for === "number",
+  }),
+  compare: ({ id, session }: Opened, comparison: Partial<Comparison>): Call<Compared> => ({
+    path: `sessions/${id}/compare`,
+    isOptional: true,
+    body: { session, ...comparison },
+    isSuccess: ({ differences, lost, released, repeat }) =>
+      [lost, released, repeat].every(Array.isArray) &&
+      differences?.every(({ number }) => typeof number === "number") === true,
   }),
   end: ({ id, session }: Opened): Call<{ released: number }> => ({
     path: `sessions/${id}/end`,

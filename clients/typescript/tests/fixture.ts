@@ -36,9 +36,18 @@ export class Server {
     readonly child: ChildProcess,
   ) {}
 
+  static start(...flags: string[]): Promise<Server> {
+    return Server.#serve(["--durability=memory", ...flags]);
+  }
+
+  /** A copy of the directory has all that this server has acknowledged. */
+  static startOn(directory: string): Promise<Server> {
+    return Server.#serve([`--data=${directory}`]);
+  }
+
   /** The server ends with this process, and does not keep it alive. */
-  static async start(...flags: string[]): Promise<Server> {
-    const command = ["serve", "--exit-with-stdin", "--listen=127.0.0.1:0", "--durability=memory", "--log-level=error"];
+  static async #serve(flags: string[]): Promise<Server> {
+    const command = ["serve", "--exit-with-stdin", "--listen=127.0.0.1:0", "--log-level=error"];
     const child = spawn(PROGRAM, [...command, ...flags], {
       cwd: makeDirectory(),
       env: { ...process.env, TENURE_API_KEY: KEY },
@@ -120,10 +129,12 @@ export class FaultProxy {
   readonly exchanges: Exchange[] = [];
   readonly faults: Record<string, ((exchange: Exchange) => unknown) | undefined> = {};
 
+  private constructor(public server: Server) {}
+
   static async start(t: TestContext, server: Server): Promise<FaultProxy> {
-    const proxy = new FaultProxy();
+    const proxy = new FaultProxy(server);
     const listener = http.createServer({ keepAliveTimeout: 0 }, (request, response) => {
-      proxy.#handle(server, request, response).catch(() => response.destroy());
+      proxy.#handle(request, response).catch(() => response.destroy());
     });
     listener.on("connection", (socket) => {
       proxy.connections++;
@@ -153,11 +164,11 @@ export class FaultProxy {
     };
   }
 
-  async #handle(server: Server, request: http.IncomingMessage, response: http.ServerResponse): Promise<void> {
+  async #handle(request: http.IncomingMessage, response: http.ServerResponse): Promise<void> {
     const body = await text(request);
     const path = String(request.url).replace(/^.*?\/v1\//, "/v1/");
     const execute = async () => {
-      const { status, content } = await forward(server.url, path, body);
+      const { status, content } = await forward(this.server.url, path, body);
       return () => void response.writeHead(status).end(content);
     };
     const exchange = { verb: String(path.split("/").at(-1)), body: JSON.parse(body), request, response, execute };
