@@ -1,8 +1,8 @@
 """Opens a session when it is needed, and keeps it alive until it is closed.
 
-A session has four threads, which start with it. One sends keep-alives and releases, one runs the session's wait, a
-timer reports losses, and one writes the log. The timer never waits for the network, so it is on time while a server is
-silent.
+A session has five threads, which start with it. One sends keep-alives and releases, one runs the session's wait, one
+sends comparisons, a timer reports losses, and one writes the log. The timer never waits for the network, so it is on
+time while a server is silent.
 """
 
 import contextlib
@@ -18,6 +18,7 @@ from urllib.parse import quote
 from tenure import _process, _retry, _runs, _self_wait, _session_wait
 from tenure._batches import results_of
 from tenure._clock import now
+from tenure._comparison import Comparisons
 from tenure._exit import CLOSE_MAX
 from tenure._http import Request
 from tenure._io import run
@@ -178,6 +179,7 @@ class Keeper:
             start_thread("tenure-log", session.reporter.run)
             start_thread("tenure-timer", partial(_supervise, self._watch_clock, session))
             start_thread("tenure-wait", partial(_supervise, follow, session))
+            start_thread("tenure-compare", partial(self._compare, session))
         except RuntimeError as error:
             session.finish(Cause("unknown"))
             session.reporter.close()
@@ -216,7 +218,8 @@ class Keeper:
         """Returns when the next keep-alive is due, and how many have failed in a row."""
         session.is_due, sent, choice = False, now(), self._transport.route.choice
         try:
-            run(session.keep_alive(partial(self._transport.send_now, timeout=_timeout(session))))
+            if run(session.keep_alive(partial(self._transport.send_now, timeout=_timeout(session)))):
+                session.comparison_wakeup.set()
             return session.next_renewal(sent), 0
         except TenureError as error:
             session.validity.failure = failure = copy.copy(error)
@@ -317,6 +320,8 @@ class Keeper:
                 raise
             if ticket.run:
                 _runs.give_up(ticket, ticket.run, error)
+            if error.code == "session_ended":
+                ticket.session.finish(Cause.of(error.fields))
 
     def _outlast(self, ticket: Ticket) -> None:
         """Moves a grant out of the session, for as long as the program waits for the end of that."""
@@ -336,6 +341,11 @@ class Keeper:
         delay = min(timeout / 4, HEDGE_DELAY)
         request = Request("POST", path, encode(body), hedge_delay=delay, expects=expects)
         return run(self._transport.send_now(request, timeout)).json()
+
+    def _compare(self, session: Session) -> None:
+        comparisons = Comparisons(self._transport)
+        _supervise(comparisons.follow, session)
+        comparisons.close(session)
 
     def _watch_clock(self, session: Session) -> None:
         sessions = _sessions.get()

@@ -175,7 +175,9 @@ class Lease:
     def remove(self, grant: GrantState) -> None:
         """Records that the server does not have a grant. Nothing more is reported for it."""
         for lock in grant.tokens.items():
-            self._granted.pop(lock, None)
+            # After a lost write, a later grant can have the same token.
+            if self._granted.get(lock) is grant:
+                self._granted.pop(lock, None)
 
     def name_of(self, token: int | None) -> str | None:
         """The lock with this token."""

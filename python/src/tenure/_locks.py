@@ -288,8 +288,12 @@ async def hand_over(entry: Entry, good_for: object) -> str:
     # Repeated under the same ID, it is the same request.
     body = {"lease": ticket.lease, "ttl": _arguments.ttl(good_for, "good_for"), "request_id": new_request_id()}
     ticket.is_handed_over = True
-    answer = await _call_about(entry, f"/v1/locks/{client.quote(next(iter(ticket.tokens)))}/hand_over", body)
-    ticket.end("handed_over")
+    try:
+        ticket.is_handing_over = True
+        answer = await _call_about(entry, f"/v1/locks/{client.quote(next(iter(ticket.tokens)))}/hand_over", body)
+        ticket.end("handed_over")
+    finally:
+        ticket.is_handing_over = False
     tokens = {client.short(name): token for name, token in tokens_of(answer).items()}
     return write_handle(ticket.name, tokens, answer["lease"])
 

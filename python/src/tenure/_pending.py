@@ -113,6 +113,7 @@ class Pending:
             if now() >= overdue_at:
                 mailbox.is_due, overdue_at = True, math.inf
             if mailbox.is_due:
+                mailbox.is_queued = False
                 mailbox.is_due = False
                 await self._submit()
             else:
@@ -140,7 +141,9 @@ class Pending:
         if not isinstance(result := submission.result, TenureError):
             if result:
                 await self._accept(result, submission.sent)
-        elif not self._record_if_queued(result):
+        elif self._record_if_queued(result):
+            mailbox.is_queued = True
+        else:
             raise result
 
     def _leave_line(self) -> None:

@@ -55,6 +55,9 @@ class Session(Lease):
         self.is_due = False
         """Whether a keep-alive is needed at once."""
         self.keeper_wakeup, self.timer_wakeup, self.wait_wakeup = Wakeup(), Wakeup(), Wakeup()
+        self.comparison_wakeup = Wakeup()
+        self.has_vanished = False
+        """Whether the server has not known it while it was valid."""
         self._outboxes: WeakKeyDictionary[Transport, Outboxes] = WeakKeyDictionary()
         self._numbers = itertools.count(1)
         self._next_check = math.inf
@@ -103,9 +106,14 @@ class Session(Lease):
             with contextlib.suppress(IndexError):
                 self.closing_callbacks.pop().wait(until - now())
 
-    def next_request_id(self) -> str:
-        """Numbers that rise, so that the server need not remember each of them."""
-        return f"seq-{next(self._numbers):010}"
+    def take_number(self) -> int:
+        """The number for a new request. They rise, so that the server need not remember each of them."""
+        return next(self._numbers)
+
+    def next_number(self) -> int:
+        """The number that the next request will get."""
+        # Only its text shows a counter without advancing it. The server would have to store each gap.
+        return int(repr(self._numbers).removeprefix("count(").removesuffix(")"))
 
     def register(self, ticket: Ticket) -> None:
         """Records a request before it is sent."""
@@ -158,8 +166,8 @@ class Session(Lease):
         with contextlib.suppress(KeyError):
             self.releases.move_to_end(ticket)
 
-    async def keep_alive(self, send: Callable[[Request], Awaitable[Response]], deadline: float = math.inf) -> None:
-        """Renews it, or learns that it has ended."""
+    async def keep_alive(self, send: Callable[[Request], Awaitable[Response]], deadline: float = math.inf) -> bool:
+        """Renews it, or learns that it has ended. Returns whether the server asks for a comparison."""
         sent, path, data = now(), f"/v1/sessions/{self.id}/keepalive", encode({"session": self.secret})
         request = Request("POST", path, data, hedge_delay=min(self.ttl / 10, HEDGE_DELAY), is_keep_alive=True)
         request.expects, request.deadline = "valid_for", deadline
@@ -169,10 +177,11 @@ class Session(Lease):
             if error.code != "session_ended":
                 raise
             self.finish(Cause.of(error.fields))
-            return
+            return False
         answer = response.json()
         self.record(answer.get("lost") or [], answer.get("recalled") or [], now())
         self.extend(self.valid_until(sent, float(answer["valid_for"])), now())
+        return bool(answer.get("compare"))
 
     def is_over(self) -> bool:
         """Whether its threads have to stop. If they are greenlets, a forked child has them, too."""
@@ -207,10 +216,13 @@ class Session(Lease):
         return pause
 
     def finish(self, cause: Cause) -> None:
+        if cause.reason == "unknown" and self.is_valid(now()):
+            self.has_vanished = True
         super().finish(cause)
         self.waiters.repeat_all()
         self.timer_wakeup.set()
         self.wait_wakeup.set()
+        self.comparison_wakeup.set()
         self._wake()
 
     def _wake(self) -> None:

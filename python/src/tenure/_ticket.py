@@ -41,7 +41,8 @@ class Ticket(GrantState):
         super().__init__(session)
         # With the client, which closes when nothing refers to it any more.
         self.client, self.session, self.names = client, session, names
-        self.request_id = session.next_request_id()
+        self.number = session.take_number()
+        self.request_id = f"seq-{self.number:010}"
         self.scope = entry.scope
         self.wanted: Wanted | None = None
         self.owner = ""
@@ -59,6 +60,10 @@ class Ticket(GrantState):
         """Path and body of the request that ends it, if that is no release."""
         self.is_handed_over = False
         """Whether this program has asked for the hand-over that the server reports as a loss."""
+        self.is_handing_over = False
+        """Whether that call is in progress."""
+        self.is_released_elsewhere = False
+        """Whether a comparison has found that another caller has released it."""
         self.was_reported = False
         """Whether the log says that this process waits for it."""
         self.is_forgotten: Latch[None] | None = None

@@ -18,7 +18,7 @@ from tenure._io import BlockingIo, Io, LoopIo, connect_to_any, result, running_l
 from tenure._pool import Connection, Pool
 from tenure._problems import OverloadError, error_of, forked, has_field, is_wrong_key_limit
 from tenure._resolver import Resolver
-from tenure._route import CHECK_INTERVAL, Attempt, Attempts, Route
+from tenure._route import CHECK_INTERVAL, Attempt, Attempts, Choice, Route
 from tenure._settings import this_process
 from tenure._signals import raise_if_from_handler
 from tenure._sync import Turns
@@ -85,6 +85,11 @@ class Transport:
     def over(self, io: Io, retry: float | None = None) -> "Transport":
         """Other connections to the same servers."""
         return Transport(self.route, self._resolver, self._credentials, io, self.retry if retry is None else retry)
+
+    def only_to(self, choice: Choice) -> "Transport":
+        """Other connections to one of the servers. Their failures leave this route as it is."""
+        route = Route((self.route.servers[choice.index],))
+        return Transport(route, self._resolver, self._credentials, self.io, self.retry)
 
     def close(self) -> None:
         """Closes what is not in use."""

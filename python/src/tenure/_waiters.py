@@ -15,6 +15,8 @@ class Mailbox:
         self.grant: Mapping[str, Any] | None = None
         self.is_due = True
         """Whether the request has to be sent."""
+        self.is_queued = False
+        """Whether the answer to its last attempt was `waiting`."""
         self.signal: Latch[None] = Latch()
         """The caller replaces it before it looks for updates."""
         self.request: Request | None = None
@@ -49,6 +51,11 @@ class Waiters:
         """The number of requests."""
         return len(self._distinct)
 
+    def is_queued(self, request_id: str) -> bool:
+        """Whether the server has queued a request, and has reported nothing about it since."""
+        mailbox = self._mailboxes.get(request_id)
+        return bool(mailbox and not mailbox.is_due and mailbox.is_queued and not mailbox.grant)
+
     def add(self, mailbox: Mailbox) -> None:
         """Must be called before the request is sent."""
         self._distinct[mailbox] = None
@@ -75,6 +82,11 @@ class Waiters:
         if updates.get("resync"):
             self.repeat_all()
         self.cursor = updates["cursor"]
+
+    def repeat(self, request_id: str) -> None:
+        """Lets one caller send its request again, if it still waits."""
+        if mailbox := self._mailboxes.get(request_id):
+            mailbox.repeat()
 
     def repeat_all(self) -> None:
         """Lets each caller send its request again."""
