@@ -3,7 +3,6 @@ package tenure
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -60,6 +59,7 @@ type acquisition struct {
 type request struct {
 	acquisition *acquisition
 	session     *session
+	number      uint64
 	id, owner   string
 	isInFlight  bool
 	isAccepted  bool               // the server has queued or granted it
@@ -222,7 +222,7 @@ func (r *request) admitLocked(grant *wire.Grant) {
 		s.unconfirmed[r] = struct{}{}
 	default:
 		r.forgetLocked()
-		a.holding = newHoldingLocked(&a.claim, s, grant)
+		a.holding = newHoldingLocked(&a.claim, s, r.number, grant)
 		if recall != nil {
 			a.holding.recallLocked(recall)
 		}
@@ -303,9 +303,11 @@ func (a *acquisition) isFinished() bool { return hasHappened(a.done) }
 func (a *acquisition) requestInLocked(s *session) *request {
 	if a.request == nil {
 		a.client.requestCount++
-		id := fmt.Sprintf("seq-%08d", a.client.requestCount)
-		a.request = &request{acquisition: a, session: s, id: id, owner: a.ownerPrefix + id}
+		number := a.client.requestCount
+		id := requestID(number)
+		a.request = &request{acquisition: a, session: s, number: number, id: id, owner: a.ownerPrefix + id}
 		s.requests[a.request.owner] = a.request
+		s.openRequestLocked(number, a.request)
 		s.startNewsLocked()
 	}
 	return a.request
@@ -330,12 +332,20 @@ func (r *request) mayHaveEffectLocked() bool { return r.isInFlight || r.isAccept
 // cancelLocked also ends the request at the server, in the background.
 func (r *request) cancelLocked() {
 	r.forgetLocked()
-	if a := r.acquisition; r.mayHaveEffectLocked() {
-		withdrawn := make(chan struct{})
-		a.withdrawn = withdrawn
-		entry := wire.Release{RequestID: r.id, Names: a.fullNames()}
-		release{session: r.session, caller: a.caller, entry: entry, endLocked: func(error) { close(withdrawn) }}.beginLocked()
+	a, s := r.acquisition, r.session
+	if !r.mayHaveEffectLocked() {
+		delete(s.open, r.number)
+		return
 	}
+	withdrawn := make(chan struct{})
+	a.withdrawn = withdrawn
+	endLocked := func(err error) {
+		s.reportIfUnknownLocked(err)
+		delete(s.open, r.number)
+		close(withdrawn)
+	}
+	entry := wire.Release{RequestID: r.id, Names: a.fullNames()}
+	release{session: s, caller: a.caller, entry: entry, endLocked: endLocked}.beginLocked()
 }
 
 // forgetLocked makes the client ignore further results of the request.

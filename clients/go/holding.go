@@ -14,7 +14,9 @@ import (
 type holding struct {
 	client            *Client
 	session           *session
+	number            uint64 // of its request
 	name, note, lease string
+	locks             []wire.GrantedLock // with the prefix
 	tokens            map[string]uint64
 	outers            []*holding // at any depth and of any client, the innermost last
 	ctx               context.Context
@@ -31,6 +33,8 @@ type holding struct {
 	recall     *RecallError
 	runEnd     wire.RunEnd // set when the job of a run has returned
 	releaseErr error       // the result of the release, or the first timeout while it goes on
+
+	isReleasedAtServer bool // by another program that has its lease
 }
 
 // holdingKey is the context key of the innermost holding.
@@ -45,14 +49,16 @@ func holdingsOf(ctx context.Context) []*holding {
 	return slices.DeleteFunc(append(slices.Clone(h.outers), h), (*holding).isUnlocked)
 }
 
-func newHoldingLocked(a *claim, s *session, grant *wire.Grant) *holding {
+func newHoldingLocked(a *claim, s *session, number uint64, grant *wire.Grant) *holding {
 	c := a.client
 	h := &holding{
 		client:    c,
 		session:   s,
+		number:    number,
 		name:      a.names[0],
 		note:      a.note,
 		lease:     grant.Lease,
+		locks:     grant.AllLocks(),
 		tokens:    map[string]uint64{},
 		outers:    a.outers,
 		isRun:     a.ownerPrefix == oncePrefix,
@@ -62,9 +68,11 @@ func newHoldingLocked(a *claim, s *session, grant *wire.Grant) *holding {
 	}
 	h.ctx = h.deriveContextLocked(context.WithoutCancel(a.caller))
 	c.holdings[h] = struct{}{}
-	for _, lock := range grant.AllLocks() {
+	s.holdings[h] = struct{}{}
+	s.open[number] = openRequest{holding: h}
+	for _, lock := range h.locks {
 		h.tokens[c.prefix.short(lock.Name)] = lock.Token
-		s.holdings[lock] = h
+		s.holdingsByLock[lock] = h
 	}
 	s.grantCount++
 	s.startNewsLocked()
@@ -199,8 +207,12 @@ func (h *holding) recallLocked(recall *RecallError) {
 }
 
 func (h *holding) leaveSessionLocked() {
-	for name, token := range h.tokens {
-		delete(h.session.holdings, wire.GrantedLock{Name: h.client.prefix.full(name), Token: token})
+	s := h.session
+	delete(s.holdings, h)
+	for _, lock := range h.locks {
+		if s.holdingsByLock[lock] == h {
+			delete(s.holdingsByLock, lock)
+		}
 	}
 }
 

@@ -112,7 +112,7 @@ func (s *session) applyNoticesLocked(notices wire.Notices) {
 	})
 	for _, n := range notices.Lost {
 		loss := newLoss(LostError{Reason: n.Reason, By: n.By, Why: n.Why})
-		if h := s.holdings[n.GrantedLock]; h != nil {
+		if h := s.holdingsByLock[n.GrantedLock]; h != nil {
 			h.loseLocked(loss)
 		} else {
 			s.earlyNotices[n.GrantedLock] = earlyNotice{isLost: true, at: now}
@@ -120,7 +120,7 @@ func (s *session) applyNoticesLocked(notices wire.Notices) {
 	}
 	for _, n := range notices.Recalled {
 		recall := &RecallError{Within: n.Within.Duration(), By: n.By, Why: n.Reason}
-		if h := s.holdings[n.GrantedLock]; h != nil {
+		if h := s.holdingsByLock[n.GrantedLock]; h != nil {
 			h.recallLocked(recall)
 		} else if !s.earlyNotices[n.GrantedLock].isLost {
 			s.earlyNotices[n.GrantedLock] = earlyNotice{recall: recall, at: now}

@@ -120,6 +120,8 @@ func (h *holding) endReleaseLocked(err error) {
 	if h.releaseErr == nil && err != nil {
 		h.releaseErr = h.client.prefix.removeFromError(h.session.explainReleaseLocked(err), h.name)
 	}
+	h.session.reportIfUnknownLocked(err)
+	delete(h.session.open, h.number)
 	delete(h.client.holdings, h)
 	close(h.released)
 	if h.run != nil {

@@ -68,6 +68,9 @@ func (s *session) sendKeepAlive(ctx context.Context) error {
 	case err == nil:
 		s.applyNoticesLocked(response.Notices)
 		s.extendLocked(sent, response.ValidFor.Duration())
+		if response.Compare {
+			s.startComparisonLocked()
+		}
 	case codeOf(err) == "session_ended":
 		s.endLocked(err)
 	case ctx.Err() == nil && !errors.Is(err, errMoved):
@@ -110,7 +113,7 @@ func (s *session) checkValidityLocked() bool {
 	if s.ctx.Err() == nil && timeLeft(s.client.now(), s.validUntil) > 0 {
 		return true
 	}
-	for _, h := range s.holdings {
+	for h := range s.holdings {
 		h.loseLocked(withCause(newLoss(LostError{Reason: "unreachable"}), s.lapseCauseLocked()))
 	}
 	return false

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/url"
 	"os"
 	"time"
@@ -23,7 +22,7 @@ type run struct {
 	body     wire.Start
 	deadline time.Time // of the requests up to the next decision of the server
 	waitEnd  time.Time // of WithStartWait, if the server does not enforce it
-	starts   int
+	starts   uint64
 	obstacle string   // why the last response has made it wait
 	isOpen   bool     // the server may have executed the last start, which then needs a finish
 	session  *session // changes under the client's mutex
@@ -174,18 +173,20 @@ func (r *run) startOnce(ctx context.Context, plannedTTL time.Duration) (*holding
 			return nil, err
 		}
 		r.isOpen = false
+		r.closeStart()
 	}
 	if r.session == nil || r.session.ctx.Err() != nil {
 		if err := r.openSession(ctx, plannedTTL); err != nil {
 			return nil, err
 		}
 	}
-	r.starts++
-	id := fmt.Sprintf("seq-%08d", r.starts)
-	r.body.Session, r.body.RequestID, r.body.Owner = r.session.secret, id, oncePrefix+id
+	r.openStart()
 	var response wire.Started
 	isUncertain, err := r.send(ctx, r.startCall(), &response)
 	r.isOpen = isUncertain || err == nil && *response.Started
+	if !r.isOpen {
+		r.closeStart()
+	}
 	if err != nil {
 		return nil, r.explainStart(err)
 	}
@@ -197,6 +198,22 @@ func (r *run) startOnce(ctx context.Context, plannedTTL time.Duration) (*holding
 	return nil, &Error{
 		Code: "held", Detail: response.Message, Holders: holdersOf(response.Holders), retryAfter: response.RetryAfter.Duration(),
 	}
+}
+
+// openStart gives the next start its ID.
+func (r *run) openStart() {
+	r.starts++
+	id := requestID(r.starts)
+	r.body.Session, r.body.RequestID, r.body.Owner = r.session.secret, id, oncePrefix+id
+	r.client.mu.Lock()
+	defer r.client.mu.Unlock()
+	r.session.openRequestLocked(r.starts, nil)
+}
+
+func (r *run) closeStart() {
+	r.client.mu.Lock()
+	defer r.client.mu.Unlock()
+	delete(r.session.open, r.starts)
 }
 
 func (r *run) startCall() call {
@@ -252,7 +269,7 @@ func (r *run) admit(grant *wire.Grant, scheduledAt time.Time) (*holding, error) 
 	if isLost || !r.session.checkValidityLocked() {
 		return nil, errStartOver
 	}
-	h := newHoldingLocked(&r.claim, r.session, grant)
+	h := newHoldingLocked(&r.claim, r.session, r.starts, grant)
 	h.run, h.scheduledAt = r, scheduledAt
 	if recall != nil {
 		h.recallLocked(recall)

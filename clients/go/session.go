@@ -33,16 +33,20 @@ type session struct {
 	lacksSharedRelease bool
 	isFollowingNews    bool
 	cursor             string    // of the next wait
-	isEndRequested     bool      // by Close
+	isEndRequested     bool      // by Close, or after a run
 	grantCount         int       // until they are unlocked, also lost ones
 	renewedAt          time.Time // when the last successful request was sent
 	validUntil         time.Time // without the grace
 	failure            error     // of the last keep-alive
 	timer              *time.Timer
-	holdings           map[wire.GrantedLock]*holding // neither lost nor unlocked
+	holdings           set[*holding]                 // neither lost nor unlocked
+	holdingsByLock     map[wire.GrantedLock]*holding // the latest, because tokens can repeat after a lost write
 	requests           map[string]*request           // by owner
 	unconfirmed        set[*request]                 // granted while the session was not valid
 	earlyNotices       map[wire.GrantedLock]earlyNotice
+	open               map[uint64]openRequest // by number
+	lastNumber         uint64                 // of a request
+	comparisons        comparisons
 }
 
 // An opening is an attempt to open a session, whose result all queues share.
@@ -97,10 +101,12 @@ func (c *Client) startSessionLocked(sent time.Time, opened wire.SessionOpened, t
 		grace:          grace,
 		hasOlderServer: opened.Cursor == "",
 		cursor:         opened.Cursor,
-		holdings:       map[wire.GrantedLock]*holding{},
+		holdings:       set[*holding]{},
+		holdingsByLock: map[wire.GrantedLock]*holding{},
 		requests:       map[string]*request{},
 		unconfirmed:    set[*request]{},
 		earlyNotices:   map[wire.GrantedLock]earlyNotice{},
+		open:           map[uint64]openRequest{},
 	}
 	s.releases = outbox[release]{mu: &c.mu, slots: c.transport.slots, prepareLocked: s.prepareReleasesLocked}
 	s.ctx, s.cancel = context.WithCancelCause(context.Background())
@@ -120,12 +126,13 @@ func (s *session) endLocked(cause error) {
 	if s.client.session == s {
 		s.client.session = nil
 	}
-	for _, h := range s.holdings {
+	for h := range s.holdings {
 		h.loseLocked(cause)
 	}
 	if isSessionUnknown(cause) {
 		s.client.log.warn(context.Background(), "tenure: session ended", "error", errSessionUnknown)
 	}
+	s.reportIfUnknownLocked(cause)
 	s.resubmitLocked(cause)
 }
 

@@ -121,9 +121,6 @@ func (c *Client) endSessionAfter(ctx context.Context, holdings []*holding, runs 
 func (c *Client) endSession(ctx context.Context) error {
 	c.mu.Lock()
 	s := c.session
-	if s != nil {
-		s.isEndRequested = true
-	}
 	c.mu.Unlock()
 	if s == nil {
 		return nil
@@ -133,6 +130,9 @@ func (c *Client) endSession(ctx context.Context) error {
 
 func (s *session) requestEnd(ctx context.Context) error {
 	c := s.client
+	c.mu.Lock()
+	s.isEndRequested = true
+	c.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, c.connectTimeout)
 	defer cancel()
 	end := call{isEssential: true, path: s.path + "/end", body: wire.InSession{Session: s.secret}}

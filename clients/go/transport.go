@@ -31,9 +31,10 @@ const (
 type callKind int
 
 const (
-	shortCall     callKind = iota // the server responds at once
-	heldCall                      // the server holds the response back for holdMax
-	keepAliveCall                 // its session sends the further copies
+	shortCall      callKind = iota // the server responds at once
+	heldCall                       // the server holds the response back for holdMax
+	keepAliveCall                  // its session sends the further copies
+	comparisonCall                 // it takes no slot, and has no copies
 	callKinds
 )
 

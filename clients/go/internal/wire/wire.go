@@ -70,6 +70,7 @@ type InSession struct {
 
 type KeptAlive struct {
 	ValidFor Seconds `json:"valid_for"`
+	Compare  bool    `json:"compare"`
 	Notices
 }
 
