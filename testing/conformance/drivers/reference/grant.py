@@ -38,7 +38,7 @@ class Grant:
             has_bug("no_release_after_limit") and not session.is_renewed
         ):
             return False
-        done, _ = await asyncio.wait([spawn(session.release(work.name, self._lease))], timeout=RELEASE_MAX)
+        done, _ = await asyncio.wait([spawn(session.release(work, self._lease))], timeout=RELEASE_MAX)
         return was_valid and all(release.result() for release in done)
 
 

@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import itertools
 import socket
 from collections.abc import Awaitable, Callable
 from urllib.parse import quote
@@ -25,7 +24,6 @@ class Run:
         self.session: Session | None = None
         self._servers, self._name, self._schedule = servers, name, {"every": every}
         self._path = f"/v1/jobs/{quote(name, safe='')}"
-        self._numbers = itertools.count(1)
         self._identity: Fields = {}
 
     async def execute(self, job: Job, closing: asyncio.Event) -> bool:
@@ -47,10 +45,11 @@ class Run:
         plan, sent = await self._servers.call(f"{self._path}/plan", self._schedule), now()
         opened = await self._servers.call("/v1/sessions", {"ttl": plan["ttl"]})
         session = self.session = Session(self._servers, opened, sent)
+        session.is_compared &= not has_bug("runs_never_compare")
         send = self._servers.send if has_bug("new_id_for_each_start") else self._servers.call
         body: Fields = {**self._schedule, "host": socket.gethostname()}
         while True:
-            self._identity = {"session": session.secret, "request_id": f"seq-{next(self._numbers):08}"}
+            self._identity = {"session": session.secret, "request_id": session.comparisons.open()}
             try:
                 answer = await send(f"{self._path}/start", body | self._identity)
             except TransientError:
@@ -64,6 +63,7 @@ class Run:
             if "retry_after" not in answer:
                 return False
             await self._finish("not_begun")
+            session.comparisons.close(self._identity["request_id"])
             body["continuation"] = answer["continuation"]
             await asyncio.sleep(answer["retry_after"])
 

@@ -11,6 +11,7 @@ Fields = dict[str, Any]
 MARKS = {
     "sessions": {"session"},
     "keepalive": {"valid_for"},
+    "compare": {"differences"},
     "wait": {"cursor"},
     "acquire": {"results", "token"},
     "release": {"results", "released"},

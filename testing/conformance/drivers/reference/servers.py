@@ -80,7 +80,7 @@ class Servers:
         """One attempt. It opens a connection if none is idle."""
         moves = self.moves
         try:
-            return parse(path, *await self._fetch(path, body))
+            return await self.send_without_move(path, body)
         except RateLimitError as error:
             await asyncio.sleep(error.retry_after)
             raise
@@ -94,6 +94,10 @@ class Servers:
             if not (isinstance(error, ForeignError) and has_bug("stays_after_foreign_response")):
                 self.move(moves)
             raise
+
+    async def send_without_move(self, path: str, body: Fields) -> Fields:
+        """One attempt, whose failure is no outage."""
+        return parse(path, *await self._fetch(path, body))
 
     async def _fetch(self, path: str, body: Fields) -> Response:
         key, limit = self._credentials.key, body.get("hold", 0) + RESPONSE_MAX

@@ -6,6 +6,7 @@ import itertools
 import logging
 
 from reference.bugs import has_bug
+from reference.comparisons import Comparisons
 from reference.outbox import Outbox
 from reference.responses import NO_SUCH_ROUTE, Fields, Outcome, RequestError, SlowEntryError, TransientError, outcome_of
 from reference.runtime import TIMER_INTERVAL, back_off, now, spawn
@@ -35,6 +36,8 @@ class Session:
         self.has_ended = asyncio.Event()
         self.is_renewed = not has_bug("no_keep_alives")
         self.running: set[Work] = set()
+        self.comparisons = Comparisons(servers, self.path, self.secret, self.running)
+        self.is_compared = not has_bug("never_compares")
         self._ttl: float = opened["ttl"]
         self.grace = 0 if has_bug("no_grace") else min(self._ttl / 4, GRACE_MAX)
         self._losses: dict[tuple[str, int], str] = {}
@@ -67,8 +70,10 @@ class Session:
             self._notify(work)
 
     def check_end(self, error: RequestError) -> None:
-        """Rule 3."""
+        """Rules 3 and 32."""
         if error.code == "session_ended" and not has_bug("ignores_end_of_session"):
+            if error.reason == "unknown" and self.is_valid() and not has_bug("no_last_comparison"):
+                spawn(self.comparisons.send_last())
             self.has_ended.set()
             for work in self.running:
                 work.lose("session_ended")
@@ -79,9 +84,10 @@ class Session:
         with contextlib.suppress(RequestError):
             await self.servers.call(f"{self.path}/end", {"session": self.secret})
 
-    async def release(self, name: str, lease: str) -> bool:
+    async def release(self, work: Work, lease: str) -> bool:
         """Rule 13. False: the server reports a loss."""
-        outcomes = await self._deliver({"name": name, "lease": lease}, contextlib.nullcontext())
+        outcomes = await self._deliver({"name": work.name, "lease": lease}, contextlib.nullcontext())
+        self.comparisons.close(work.request_id)
         if not (outcomes and isinstance(last := outcomes[-1], RequestError) and last.code == "lost"):
             return True
         is_uncertain = any(isinstance(each, TransientError) and each.may_have_run for each in outcomes)
@@ -91,6 +97,7 @@ class Session:
     async def cancel(self, name: str, request_id: str) -> None:
         """Rule 13: ends a request in any state."""
         await self._deliver({"name": name, "request_id": request_id}, self._cancellations)
+        self.comparisons.close(request_id)
 
     async def _deliver(self, entry: Fields, slots: contextlib.AbstractAsyncContextManager[None]) -> list[Outcome]:
         """Returns the outcome of each attempt. A request of its own needs one of the `slots`."""
@@ -172,6 +179,8 @@ class Session:
         self._valid_until = max(self._valid_until, start + response["valid_for"])
         if not has_bug("ignores_news_of_keep_alives"):
             self.report(response)
+        if response.get("compare") and self.is_compared:
+            self.comparisons.start()
         return sent
 
     async def _watch_clock(self) -> None:

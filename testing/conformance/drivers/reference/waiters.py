@@ -2,7 +2,6 @@
 
 import asyncio
 import contextlib
-import itertools
 
 from reference.batches import Batches, Waiter
 from reference.bugs import has_bug
@@ -20,7 +19,6 @@ class Waiters:
         self._cursor = cursor
         self._batches = Batches(session)
         self._by_owner: dict[str, Waiter] = {}
-        self._numbers = itertools.count(1)
         self._is_server_older = cursor is None and not has_bug("ignores_missing_cursor")
         spawn(self._follow_news())
 
@@ -38,8 +36,7 @@ class Waiters:
             del self._by_owner[waiter.owner]
 
     def _assign_id(self, waiter: Waiter) -> None:
-        """Rule 10."""
-        waiter.request_id = f"seq-{1 if has_bug('one_request_id') else next(self._numbers):08}"
+        waiter.request_id = self.session.comparisons.open()
         waiter.grant, waiter.is_queued = None, False
 
     async def _wait_for_grant(self, waiter: Waiter) -> Fields:
@@ -55,6 +52,7 @@ class Waiters:
                 elif error.code in ("timed_out", "request_finished"):
                     if now() >= waiter.until or has_bug("gives_up_with_the_server"):
                         raise RequestError("held") from error
+                    self.session.comparisons.close(waiter.request_id)
                     self._assign_id(waiter)
                 elif is_held or not self._fall_back(error):
                     raise
@@ -69,7 +67,7 @@ class Waiters:
         if has_bug("polls"):
             await asyncio.sleep(HOLD)
         elif not self._is_server_older:
-            await waiter.has_news.wait()
+            await self.session.comparisons.wait(waiter.request_id, waiter.name, waiter.has_news)
         if has_bug("new_request_after_news"):
             await self.session.cancel(waiter.name, waiter.request_id)
             self._assign_id(waiter)

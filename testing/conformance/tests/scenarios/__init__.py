@@ -8,6 +8,7 @@ from scenarios import (  # noqa: F401
     foreign,
     jobs,
     limits,
+    lost_writes,
     news,
     notices,
     overload,

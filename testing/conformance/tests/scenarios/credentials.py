@@ -8,11 +8,12 @@ from fixture import Fixture
 from harness.certificates import Authority
 from harness.servers import KEY
 from scenarios.registry import LOST, NO_REPLY, rule
-from scenarios.steps import LONG_TTL, SHORT_TTL, TTL, expect_cause, expect_held, queue
+from scenarios.steps import LONG_TTL, SHORT_TTL, TTL, expect_cause, expect_held, queue, refuse_comparisons
 
 
 @rule(26, finds={"reads_key_once": LOST})
 async def holder_and_waiter_outlast_a_rotated_key(fixture: Fixture) -> None:
+    refuse_comparisons(fixture)
     cluster, file = fixture.cluster, fixture.cluster.directory / "key"
     file.write_text((await cluster.call("POST", "/v1/keys", {"name": "job", "roles": ["lock", "read"]}))["key"])
     driver = await fixture.start_driver(TTL, TENURE_API_KEY_FILE=str(file))

@@ -21,6 +21,7 @@ from scenarios.steps import (
     queue,
     queue_before_a_rival,
     queue_several,
+    refuse_comparisons,
     wait_until_told_to_wait,
 )
 
@@ -81,6 +82,7 @@ async def slow_keep_alives_count(fixture: Fixture) -> None:
 
 @rule(18, finds={"move_ends_acquires": NO_REPLY, "move_ends_wait": NO_REPLY})
 async def slow_server_grants_locks(fixture: Fixture) -> None:
+    refuse_comparisons(fixture)
     proxy, driver = fixture.proxy, await fixture.start_driver(TTL)
     blocker = await queue(fixture, driver)
     await wait_until_told_to_wait(fixture)
@@ -161,6 +163,7 @@ async def proxy_passes_on_101_and_closes(fixture: Fixture) -> None:
 
 
 async def expect_move(fixture: Fixture, ttl: float, url: str, fault: Callable[[], None]) -> None:
+    refuse_comparisons(fixture)
     driver = await fixture.start_driver(ttl, url)
     blocker = await queue(fixture, driver)
     fault()

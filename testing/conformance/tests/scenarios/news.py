@@ -16,6 +16,7 @@ from scenarios.steps import (
     queue,
     queue_before_a_rival,
     queue_several,
+    refuse_comparisons,
     wait_until_read,
     wait_until_told_to_wait,
 )
@@ -115,6 +116,7 @@ async def balancer_sends_each_request_to_another_node(fixture: Fixture) -> None:
 
 @rule(12, finds={"waits_while_idle": "has no wait"})
 async def idle_client_has_no_wait_until_its_next_waiter(fixture: Fixture) -> None:
+    refuse_comparisons(fixture)
     cluster, proxy, driver = fixture.cluster, fixture.proxy, await fixture.start_driver(SHORT_TTL)
     await driver.acquire("a")
     await wait_until("the session waits", lambda: proxy.received("wait"))

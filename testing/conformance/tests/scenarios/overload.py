@@ -18,8 +18,9 @@ async def holder_keeps_its_connections_while_new_work_is_refused(fixture: Fixtur
     for name in refusals:
         driver.send(f"acquire {name} {name} 120")
     await wait_until("a keep-alive succeeds", lambda: proxy.answered("keepalive"))
-    # A pool can still grow by a connection for each request in flight.
-    last = len(proxy.connections) + len(refusals) + 2
+    # A pool can still grow by a connection for each request in flight: the acquires, a keep-alive, a comparison
+    # and the wait.
+    last = len(proxy.connections) + len(refusals) + 3
     proxy.request_faults["keepalive"] = when(lambda each: each.connection > last, respond(OVERLOADED))
     await expect_held(fixture, driver, "a", token)
     proxy.request_faults.clear()

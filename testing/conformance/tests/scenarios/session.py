@@ -7,7 +7,16 @@ from driver import Driver
 from faults import SESSION_UNKNOWN, Gate, fail_entries
 from fixture import Fixture
 from scenarios.registry import FREED, LOST, NO_NOTICE, NOT_FREE, STILL_VALID, rule
-from scenarios.steps import LONG_TTL, NOTICE_MAX, SHORT_TTL, TTL, assert_not_freed, expect_held, overtake_grant
+from scenarios.steps import (
+    LONG_TTL,
+    NOTICE_MAX,
+    SHORT_TTL,
+    TTL,
+    assert_not_freed,
+    expect_held,
+    overtake_grant,
+    refuse_comparisons,
+)
 
 # The default, with `TTL`.
 GRACE = TTL / 4
@@ -27,6 +36,7 @@ async def locks_share_one_session_that_is_kept_alive(fixture: Fixture) -> None:
 
 @rule(2, finds={"ignores_news_of_keep_alives": NO_NOTICE})
 async def keep_alive_reports_a_break(fixture: Fixture) -> None:
+    refuse_comparisons(fixture)
     fixture.proxy.response_faults["wait"] = Gate()
     driver = await fixture.start_driver(TTL)
     await driver.acquire("a")
@@ -94,6 +104,7 @@ async def grant_is_invalid_right_after_a_pause(fixture: Fixture) -> None:
 
 @rule(8, finds={"revives_lost_grant": STILL_VALID, "releases_at_loss": FREED, "keeps_lost_lock": NOT_FREE})
 async def late_keep_alive_does_not_undo_a_loss(fixture: Fixture) -> None:
+    refuse_comparisons(fixture)
     driver = await fixture.start_driver(TTL)
     await driver.acquire("a")
     # The requests pass, so the session lives on at the server.

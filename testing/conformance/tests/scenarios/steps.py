@@ -5,7 +5,7 @@ from collections.abc import Awaitable, Callable
 
 from driver import Driver
 from exchange import Exchange
-from faults import Gate
+from faults import NOT_EXECUTED, Gate, respond
 from fixture import Fixture
 from harness.cluster import Fields
 from harness.waiting import wait_until
@@ -24,6 +24,11 @@ MOVE_MAX = 18.0
 OUTAGE = 12.0
 # A pool of about 16, the keep-alives and the wait, and those that a move has left.
 CONNECTIONS_MAX = 40
+
+
+def refuse_comparisons(fixture: Fixture) -> None:
+    """For scenarios in which a comparison would make up for missed news or a missing release."""
+    fixture.proxy.request_faults["compare"] = respond(NOT_EXECUTED)
 
 
 async def expect_held(fixture: Fixture, driver: Driver, name: str, token: int, seconds: float = TTL) -> None:
