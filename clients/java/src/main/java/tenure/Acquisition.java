@@ -11,7 +11,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
 
 /** One call that acquires locks: it decides what follows from each response. It needs no thread while it waits. */
-final class Acquisition {
+final class Acquisition implements OpenRequest {
     /** How long after the end of its wait a caller without news asks the server. */
     private static final long OVERDUE_NANOS = TimeUnit.MILLISECONDS.toNanos(250);
 
@@ -109,6 +109,7 @@ final class Acquisition {
         if (ticket == null) {
             ticket = client.waiters().newTicket(this, session);
         }
+        session.comparisons().open(ticket.number(), this);
         session.news().start();
         cancelHeldRequest();
         return ticket.beginAttempt(claim.waitNanos() == 0 ? 0 : Math.max(waitLeftNanos(), 1));
@@ -121,8 +122,16 @@ final class Acquisition {
         return new Request("/v1/acquire", body, holdNanos, claim::isGrantedBy);
     }
 
+    @Override
+    public List<String> waits() {
+        boolean isWaiting =
+                ticket != null && ticket.isWaiting() && !client.waiters().hasUnconfirmedGrant(this);
+        return isWaiting ? claim.names() : List.of();
+    }
+
     /** Sends the request again, in the order of calls. */
-    void repeat() {
+    @Override
+    public void repeat() {
         if (!result.isDone()) {
             client.waiters().enqueue(this);
         }
@@ -177,15 +186,16 @@ final class Acquisition {
             client.waiters().awaitConfirmation(this, granted);
             return;
         }
-        var holding = new Holding(client, ticket.session(), claim, granted);
+        var holding = new Holding(client, ticket.session(), ticket.number(), claim, granted);
         if (client.holdings().isLostOnArrival(holding)) {
             client.waiters().pause(this, backoff.nextNanos());
             restart();
             return;
         }
-        // After an error, this runs again.
+        // After an error, this runs again. After a lost write, an earlier grant can have the same token.
         Holding registered = client.holdings()
                 .find(ticket.session(), claim.name(), holding.tokens().get(claim.name()))
+                .filter(it -> it.number() == holding.number())
                 .orElse(holding);
         client.holdings().add(registered);
         Grant grant = registered.open();
@@ -337,6 +347,9 @@ final class Acquisition {
     private void cancelTicket() {
         if (ticket != null && ticket.mayBeActive() && ticket.session().isRenewed()) {
             cancellation = Call.release(client, ticket.session(), ticket.cancellation(client.namespace()));
+            ticket.session().comparisons().closeAfter(ticket.number(), cancellation);
+        } else if (ticket != null) {
+            ticket.session().comparisons().close(ticket.number());
         }
         forgetTicket();
     }

@@ -10,9 +10,10 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 
 /** A grant of a server, from its arrival to its release. */
-final class Holding extends GrantState {
+final class Holding extends GrantState implements OpenRequest {
     private final Client client;
     private final Session session;
+    private final long number;
     private final Claim claim;
     private final String lease;
     private final Moment granted = Moment.now();
@@ -24,15 +25,17 @@ final class Holding extends GrantState {
 
     private Scheduler.Timer atMostTimer;
     private Call release;
+    private boolean isReleasedByOther;
     /** What the release reports. Null unless it is the grant of a job. */
     private volatile RunEnd runEnd;
     /** Also null for a job on a server without jobs. */
     private JobRun run;
 
-    Holding(Client client, Session session, Claim claim, Response response) {
+    Holding(Client client, Session session, long number, Claim claim, Response response) {
         super(claim.inOrder(response.tokens()), client.callbacks());
         this.client = client;
         this.session = session;
+        this.number = number;
         this.claim = claim;
         lease = response.text("lease");
         runEnd = claim.use() == Claim.Use.RUN ? RunEnd.NOT_BEGUN : null;
@@ -55,6 +58,11 @@ final class Holding extends GrantState {
 
     Session session() {
         return session;
+    }
+
+    /** That of its request. */
+    long number() {
+        return number;
     }
 
     void releaseBy(JobRun owner) {
@@ -94,6 +102,23 @@ final class Holding extends GrantState {
                                     + ". It stays held. Close each Grant, or use withLock");
             handle = null;
         }
+    }
+
+    @Override
+    public Map<String, Long> holds() {
+        return isInUse() && !isLost() && !isReleasedByOther ? tokens() : Map.of();
+    }
+
+    @Override
+    public void markLost() {
+        if (isInUse()) {
+            signal(Stop.loss("unknown"));
+        }
+    }
+
+    @Override
+    public void markReleased() {
+        isReleasedByOther = true;
     }
 
     @Override

@@ -46,12 +46,14 @@ final class Holdings {
 
     void add(Holding holding) {
         all.add(holding);
+        holding.session().comparisons().open(holding.number(), holding);
         keys(holding).forEach(key -> byToken.put(key, holding));
         keys(holding).map(earlyNotices::remove).filter(Objects::nonNull).forEach(holding::signal);
     }
 
     void remove(Holding holding) {
         keys(holding).forEach(key -> byToken.remove(key, holding));
+        holding.session().comparisons().close(holding.number());
         all.remove(holding);
         client.shutdown().advance();
     }

@@ -63,11 +63,13 @@ final class JobRun {
     Response start(Map<String, ?> fields, long holdNanos) {
         synchronized (client.scheduler()) {
             startCount++;
+            session.comparisons().open(startNumber(), OpenRequest.UNSETTLED);
             start = send(new Request(
                     path("start"),
                     body(fields),
                     holdNanos,
                     it -> isGrant(it) || it.text("started").equals("false")));
+            start.whenOver(this::closeUnlessBegun);
         }
         if (holdNanos > 0) {
             awaitHeldStart(holdNanos);
@@ -80,13 +82,12 @@ final class JobRun {
         synchronized (client.scheduler()) {
             requireOpen();
             if (response.code().equals("session_ended")) {
-                session.markEnded();
-                client.warnIfSessionIsUnknown(response);
+                session.markEndedBy(response);
             }
             if (!isGrant(response) || !session.isRenewed() || !session.isValid()) {
                 return Optional.empty();
             }
-            var granted = new Holding(client, session, claim, response.grant());
+            var granted = new Holding(client, session, startNumber(), claim, response.grant());
             if (client.holdings().isLostOnArrival(granted)) {
                 return Optional.empty();
             }
@@ -174,6 +175,12 @@ final class JobRun {
         }
     }
 
+    private void closeUnlessBegun() {
+        if (finish == null && !mayHaveBegun()) {
+            session.comparisons().close(startNumber());
+        }
+    }
+
     private boolean mayHaveBegun() {
         return start != null
                 && (start.isInFlight()
@@ -186,6 +193,7 @@ final class JobRun {
     private Call report(RunEnd end) {
         Call call = Call.deliver(client, session, Request.post(path("finish"), body(end.fields()), "recorded"));
         finish = call;
+        session.comparisons().closeAfter(startNumber(), call);
         boolean wasWaiting =
                 start.isPoll() && start.response().filter(this::isGrant).isEmpty();
         call.whenOver(() -> {
@@ -293,8 +301,12 @@ final class JobRun {
 
     private Map<String, Object> body(Map<String, ?> fields) {
         Map<String, Object> body = session.body(fields);
-        body.put("request_id", Ticket.id(startCount));
+        body.put("request_id", Ticket.id(startNumber()));
         return body;
+    }
+
+    private long startNumber() {
+        return Ticket.number(startCount);
     }
 
     private String path(String verb) {

@@ -43,6 +43,10 @@ final class Response {
         return new Response(status, fields, "", null, Namespace.NONE);
     }
 
+    static Response parseJson(int status, String body) {
+        return new Response(status, JsonReader.read(body), "", null, Namespace.NONE);
+    }
+
     static Response of(Failure failure) {
         return new Response(0, Map.of(), "", failure, Namespace.NONE);
     }
@@ -138,6 +142,14 @@ final class Response {
             items.add(part(status, name + "." + items.size()));
         }
         return items;
+    }
+
+    List<Long> numbers(String name) {
+        List<Long> numbers = new ArrayList<>();
+        while (has(name + "." + numbers.size())) {
+            numbers.add(number(name + "." + numbers.size()));
+        }
+        return numbers;
     }
 
     /** The result of one of the entries of a request. An error of the whole counts for each. */

@@ -22,6 +22,7 @@ final class Servers {
         private Scheduler.Timer timeout;
         private Runnable moveAction;
         private Thread thread;
+        private boolean isOptional;
         private boolean isOver;
 
         private Attempt(Request request, Consumer<Response> handler) {
@@ -101,6 +102,14 @@ final class Servers {
                 return;
             }
             attempts.remove(this);
+            if (!isOptional) {
+                judgeServer(response);
+            }
+            handler.accept(response);
+            cancel();
+        }
+
+        private void judgeServer(Response response) {
             hasSeenTenure |= response.status() != 0;
             if (mustLeaveAfter(response)) {
                 leaveServer(response.toFailure());
@@ -110,8 +119,6 @@ final class Servers {
                 lastFailure = null;
                 lastResponseNanos = System.nanoTime();
             }
-            handler.accept(response);
-            cancel();
         }
 
         private void timeOut() {
@@ -148,13 +155,18 @@ final class Servers {
     }
 
     void startThreads() {
-        requestThreads.keep(3);
+        requestThreads.keep(4);
         keepAliveThreads.keep(2);
         channel.keepThreads(1);
     }
 
     Attempt send(Request request, Consumer<Response> handler) {
         return start(new Attempt(request, handler), requestThreads);
+    }
+
+    /** A failure causes no move, and is no outage. */
+    void sendOptional(Request request, Consumer<Response> handler) {
+        send(request, handler).isOptional = true;
     }
 
     /** Uses threads that no other request can occupy. */

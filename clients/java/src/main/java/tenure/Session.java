@@ -24,6 +24,7 @@ final class Session {
     private final long ttlNanos;
     private final News news;
     private final Releases releases;
+    private final Comparisons comparisons;
     private final Backoff backoff = new Backoff();
     private State state = State.RENEWED;
     /** A grace before the server can give the locks to others. */
@@ -46,6 +47,7 @@ final class Session {
         validUntil = endOfValidity(opened, sent);
         nextKeepAlive = sent.plus(ttlNanos / 3);
         releases = new Releases(client, this);
+        comparisons = new Comparisons(client, this);
         news = new News(client, this, opened.text("cursor"));
     }
 
@@ -70,6 +72,10 @@ final class Session {
 
     Releases releases() {
         return releases;
+    }
+
+    Comparisons comparisons() {
+        return comparisons;
     }
 
     boolean isRenewed() {
@@ -101,9 +107,13 @@ final class Session {
         }
     }
 
-    void markEnded() {
-        abandon();
-        state = State.ENDED;
+    /** Takes a response with the code {@code session_ended}, and tells no holder or waiter. */
+    void markEndedBy(Response response) {
+        if (isRenewed() && isValid() && response.isSessionUnknown()) {
+            comparisons.sendLast();
+        }
+        markEnded();
+        client.warnIfSessionIsUnknown(response);
     }
 
     /** Ends the session at the server, and then runs the action. */
@@ -131,9 +141,13 @@ final class Session {
             checkValidity();
             client.holdings().stopAllOf(this, Stop.loss("session_ended", response.text("by"), response.text("why")));
         }
-        markEnded();
-        client.warnIfSessionIsUnknown(response);
+        markEndedBy(response);
         client.waiters().restart(this, response);
+    }
+
+    private void markEnded() {
+        abandon();
+        state = State.ENDED;
     }
 
     private void tick() {
@@ -198,6 +212,9 @@ final class Session {
             scheduleKeepAlive(sent.plus(ttlNanos / 3));
         }
         client.waiters().deliverUnconfirmed();
+        if (response.text("compare").equals("true")) {
+            comparisons.send();
+        }
     }
 
     private void retry(Response response, Moment sent) {

@@ -11,6 +11,7 @@ final class Ticket {
 
     private final Session session;
     private final Claim claim;
+    private final long number;
     private final String id;
     private final String owner;
     private final Map<String, Object> fields;
@@ -18,19 +19,28 @@ final class Ticket {
     private boolean mayHaveRun;
     private boolean isQueued;
 
-    Ticket(Session session, Claim claim, long number, Namespace namespace, String defaultNote) {
+    Ticket(Session session, Claim claim, long count, Namespace namespace, String defaultNote) {
         this.session = session;
         this.claim = claim;
+        number = number(count);
         id = id(number);
-        owner = claim.use().ownerPrefix + "java-" + number;
+        owner = claim.use().ownerPrefix + "java-" + count;
         fields = claim.fields(namespace, defaultNote);
         fields.put("request_id", id);
         fields.put("owner", owner);
     }
 
-    /** An ID has at least 8 bytes. */
+    /** The number in the ID of the request with this count. An ID has at least 8 bytes. */
+    static long number(long count) {
+        return 1000 + count;
+    }
+
     static String id(long number) {
-        return "seq-" + (1000 + number);
+        return "seq-" + number;
+    }
+
+    long number() {
+        return number;
     }
 
     Session session() {
@@ -49,6 +59,11 @@ final class Ticket {
     /** Whether the last response has said so. */
     boolean isQueued() {
         return isQueued;
+    }
+
+    /** Whether it is queued, and has not been sent again. */
+    boolean isWaiting() {
+        return isQueued && !isInFlight;
     }
 
     /** Returns the fields of an attempt. They stay the same once a server may have seen them. */

@@ -106,6 +106,10 @@ final class Waiters {
         unconfirmed.put(acquisition, granted);
     }
 
+    boolean hasUnconfirmedGrant(Acquisition acquisition) {
+        return unconfirmed.containsKey(acquisition);
+    }
+
     void deliverUnconfirmed() {
         new LinkedHashMap<>(unconfirmed).forEach(Acquisition::accept);
     }

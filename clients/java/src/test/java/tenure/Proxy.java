@@ -28,7 +28,7 @@ final class Proxy implements AutoCloseable {
     final Set<Socket> connections = ConcurrentHashMap.newKeySet();
     volatile Rule rule = this::forward;
     private final ServerSocket listener = new ServerSocket(0, 256, InetAddress.getLoopbackAddress());
-    private final int port;
+    private volatile int port;
     /** Each connection of the client has one to the server. */
     private final ThreadLocal<Socket> upstream = new ThreadLocal<>();
 
@@ -54,6 +54,11 @@ final class Proxy implements AutoCloseable {
 
     long count(String text) {
         return requests.stream().filter(request -> request.contains(text)).count();
+    }
+
+    void switchTo(Server other) throws IOException {
+        port = other.port;
+        closeConnections();
     }
 
     void closeConnections() throws IOException {

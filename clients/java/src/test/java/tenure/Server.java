@@ -23,14 +23,19 @@ final class Server implements AutoCloseable {
 
     final String url;
     final int port;
+    private final Path log;
     private final Process process;
 
     Server(Path directory, String... flags) throws IOException, InterruptedException {
+        this(directory, Files.createTempDirectory(directory, "data"), "memory", flags);
+    }
+
+    Server(Path directory, Path data, String durability, String... flags) throws IOException, InterruptedException {
         String program = Objects.requireNonNull(System.getenv("TENURE_BIN"), "TENURE_BIN must name the server");
         var command = new ArrayList<>(List.of(program, "serve", "--exit-with-stdin", "--listen=127.0.0.1:0"));
-        command.addAll(List.of("--durability=memory", "--data=" + Files.createTempDirectory(directory, "data")));
+        command.addAll(List.of("--durability=" + durability, "--data=" + data));
         command.addAll(List.of(flags));
-        Path log = Files.createTempFile(directory, "server", ".log");
+        log = Files.createTempFile(directory, "server", ".log");
         var builder = new ProcessBuilder(command).redirectErrorStream(true).redirectOutput(log.toFile());
         builder.environment().keySet().removeIf(name -> name.startsWith("TENURE_"));
         builder.environment().put("TENURE_API_KEY", KEY);
@@ -57,6 +62,10 @@ final class Server implements AutoCloseable {
 
     void breakLock(String name) {
         assertTrue(request(path(name) + "/break", "any=true&reason=test").isSuccess());
+    }
+
+    boolean hasLogged(String text) {
+        return read(log).contains(text);
     }
 
     Response request(String path, String content) {
