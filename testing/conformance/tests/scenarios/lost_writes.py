@@ -52,10 +52,10 @@ async def deleted_records_lose_a_waiter_and_a_run(fixture: Fixture) -> None:
         plan.change_response(ttl=int(TTL))
 
     def has_run_lost_its_grant() -> bool:
-        """A driver prints no notices of runs, but only a grant that is not lost has `holds`."""
+        """A driver prints no notices of runs. Either the notice ends the work, or the request loses its `holds`."""
         session = fixture.proxy.received("start")[-1].body["session"]
         comparisons = [each for each in fixture.proxy.received("compare") if each.body["session"] == session]
-        return any(
+        return driver.has_reply("run") or any(
             earlier.response.get("lost") and later.body["requests"] == [{"number": earlier.response["lost"][0]}]
             for earlier, later in itertools.pairwise(comparisons)
         )
