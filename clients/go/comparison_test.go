@@ -173,7 +173,7 @@ func TestLostWritesAreRepaired(t *testing.T) {
 }
 
 func TestFailedComparisonIsIgnoredAndReleasedGrantGetsNoNotice(t *testing.T) {
-	const difference = `"differences":[{"number":1,"later":[true]}]`
+	const difference = `"differences":[{"number":1,"state":"holds-1"}]`
 	responses, bodies := make(chan string, 1), make(chan string, 1)
 	c := newServer(t).client(WithSessionTTL(time.Hour), respondWith(func(r *http.Request) string {
 		if !isVerb(r, "compare") {

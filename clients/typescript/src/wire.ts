@@ -14,8 +14,7 @@ export type Cancellation = { request_id: string; names: string[] };
 export type Granted = { lease: string; owner: string } & (LockToken | { locks: LockToken[] });
 export type News = Notices & { cursor: string; granted: Granted[]; changed?: { owner: string }[]; resync?: boolean };
 export type OpenRequest = { number: number; holds?: LockToken[]; waits?: string[] };
-/** It has further fields, which only the server reads. */
-export type Difference = { number: number };
+export type Difference = { number: number; state: string };
 export type Comparison = { requests: OpenRequest[]; from: number; below: number; differences: Difference[] };
 export type Compared = { differences: Difference[]; lost: number[]; released: number[]; repeat: number[] };
 export type View = { holders: Holder[]; cursor: string };

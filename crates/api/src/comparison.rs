@@ -46,7 +46,25 @@ pub struct CompareRequest {
     pub below: u64,
     /// The `differences` of the last response.
     #[serde(default)]
-    pub differences: Vec<OpenRequest>,
+    pub differences: Vec<Difference>,
+}
+
+/// A request that the storage has in another state than its client.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Difference {
+    /// The number in its ID.
+    pub number: u64,
+    /// What the client has said about it. Only the server reads this.
+    pub state: String,
+}
+
+impl Difference {
+    /// The difference of a request that its client has described like this.
+    pub fn new(number: u64, state: String) -> Self {
+        Difference { number, state }
+    }
 }
 
 /// A request that may hold locks or wait for them.
@@ -85,7 +103,7 @@ impl OpenRequest {
 #[non_exhaustive]
 pub struct Comparison {
     /// What differs for the first time. Send it unchanged with the next comparison.
-    pub differences: Vec<OpenRequest>,
+    pub differences: Vec<Difference>,
     /// The requests whose grants are gone. Their work must stop.
     pub lost: Vec<u64>,
     /// The requests whose grants were released, perhaps by another program. Send no `holds` for them any more.

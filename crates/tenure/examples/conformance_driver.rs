@@ -211,6 +211,7 @@ fn report_stop(id: &str, stop: &Stop) {
             LossReason::Broken(_) => "broken",
             LossReason::Unreachable => "unreachable",
             LossReason::AtMost => "at_most",
+            LossReason::Unknown => "unknown",
             _ => "ended",
         },
         Stop::Recalled(_) => "recalled",

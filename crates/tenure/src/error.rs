@@ -121,8 +121,7 @@ pub enum SessionEnd {
 }
 
 /// The usual reason are two servers without common data behind one address.
-const UNKNOWN: &str =
-    "the server does not know it (it ended long ago, or another server with other data answers)";
+const UNKNOWN: &str = "the server does not know it (its storage has lost writes, it ended long ago, or another server with other data answers)";
 
 impl fmt::Display for SessionEnd {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -69,8 +69,9 @@ class Comparisons:
         self._transport.close()
 
     def _compare(self, session: Session) -> None:
-        below = self._next_below or session.next_number()
-        body = page({ticket.number: _state_of(ticket) for ticket in list(session.tickets)}, below, self._differences)
+        last_number = session.last_number
+        requests = {ticket.number: _state_of(ticket) for ticket in list(session.tickets)}
+        body = page(requests, self._next_below or max([last_number, *requests]) + 1, self._differences)
         # Only now, because a session that has ended forgets tickets whose work still runs.
         if session.is_over():
             return

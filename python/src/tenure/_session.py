@@ -58,6 +58,8 @@ class Session(Lease):
         self.comparison_wakeup = Wakeup()
         self.has_vanished = False
         """Whether the server has not known it while it was valid."""
+        self.last_number = 0
+        """That of the latest request, or of one that another thread has made at the same time."""
         self._outboxes: WeakKeyDictionary[Transport, Outboxes] = WeakKeyDictionary()
         self._numbers = itertools.count(1)
         self._next_check = math.inf
@@ -108,12 +110,9 @@ class Session(Lease):
 
     def take_number(self) -> int:
         """The number for a new request. They rise, so that the server need not remember each of them."""
-        return next(self._numbers)
-
-    def next_number(self) -> int:
-        """The number that the next request will get."""
-        # Only its text shows a counter without advancing it. The server would have to store each gap.
-        return int(repr(self._numbers).removeprefix("count(").removesuffix(")"))
+        number = next(self._numbers)
+        self.last_number = number
+        return number
 
     def register(self, ticket: Ticket) -> None:
         """Records a request before it is sent."""

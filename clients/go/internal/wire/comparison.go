@@ -1,7 +1,5 @@
 package wire
 
-import "encoding/json"
-
 // Comparison lists all open requests of a session with From <= number < Below, and perhaps others.
 type Comparison struct {
 	Session     string        `json:"session"`
@@ -28,19 +26,7 @@ func (r *Compared) IsComplete() bool {
 	return r.Differences != nil && r.Lost != nil && r.Released != nil && r.Repeat != nil
 }
 
-// A Difference returns to the server with all its fields, also unknown ones.
 type Difference struct {
-	Number   uint64
-	received string
+	Number uint64 `json:"number"`
+	State  string `json:"state"`
 }
-
-func (d *Difference) UnmarshalJSON(text []byte) error {
-	var entry struct {
-		Number uint64 `json:"number"`
-	}
-	err := json.Unmarshal(text, &entry)
-	d.Number, d.received = entry.Number, string(text)
-	return err
-}
-
-func (d Difference) MarshalJSON() ([]byte, error) { return []byte(d.received), nil }

@@ -72,9 +72,10 @@ impl Machine {
             (StatedState::Waits, _) if found.is_some() || self.knows_number(stated) => {
                 Agreement::Ended
             }
-            (StatedState::Upgrades(token), _) if stored_token > Some(token) => Agreement::Same,
-            (StatedState::Holds(token) | StatedState::Upgrades(token), _)
-                if self.is_held_in_session(stated, token) =>
+            (StatedState::Holds(token), _) if stored_token == Some(token) => Agreement::Same,
+            (StatedState::Upgrades(token), _) if stored_token >= Some(token) => Agreement::Same,
+            (StatedState::Holds(token) | StatedState::Upgrades(token), None)
+                if self.is_level_of_grant(stated, token) =>
             {
                 Agreement::Same
             }
@@ -99,11 +100,14 @@ impl Machine {
         ticket.part(name).map(|part| part.token).filter(|_| ticket.is_granted())
     }
 
-    /// After a lost write, another client can have the same token.
-    fn is_held_in_session(&self, stated: &Statement, token: Token) -> bool {
-        let mut holders =
-            self.state.locks.get(&stated.name).into_iter().flat_map(|it| it.holders());
-        holders.any(|(held, id)| held == token && self.ticket(id).session() == Some(stated.session))
+    /// Whether the request is a level of a re-entrant grant with this token. A release makes the grant forget the ID of
+    /// its latest level, whichever level has ended. But after a lost write, a later request can have the same token.
+    fn is_level_of_grant(&self, stated: &Statement, token: Token) -> bool {
+        let holders = self.state.locks.get(&stated.name).into_iter().flat_map(|it| it.holders());
+        holders.filter(|(held, _)| *held == token).map(|(_, id)| self.ticket(id)).any(|ticket| {
+            let is_earlier = ticket.request_number(None).is_some_and(|it| it < stated.number);
+            ticket.session() == Some(stated.session) && (is_earlier || self.knows_number(stated))
+        })
     }
 
     fn knows_number(&self, stated: &Statement) -> bool {

@@ -24,6 +24,7 @@ macro_rules! everywhere {
 
 mod backup;
 mod changes;
+mod comparisons;
 mod consumers;
 mod dashboard;
 mod hostile;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
 use futures::{FutureExt, StreamExt, stream};
-use tenure_api::{BadReason, CompareRequest, Comparison, OpenRequest};
+use tenure_api::{BadReason, CompareRequest, Comparison, Difference, OpenRequest};
 use tenure_core::{
     Agreement, Cancel, Command, LockName, Refusal, RequestId, SessionEnd, SessionHandle, SessionId,
     StatedState, Statement,
@@ -21,8 +21,12 @@ use crate::{Error, Identity, Service};
 
 /// The locks of one comparison.
 const LOCKS_MAX: usize = 1_024;
+/// The locks of the differences in a response. The next comparison must have room for them beside its own.
+const DIFFERENCES_MAX: usize = LOCKS_MAX / 2;
 /// The stored requests that one comparison finds missing from the client's list.
 const UNLISTED_MAX: usize = 256;
+/// The state in the difference of such a request.
+const CLOSED: &str = "closed";
 /// Requests that are compared at once.
 const CONCURRENT_MAX: usize = 64;
 /// Whatever takes longer is left to a later comparison, so that the client takes no slow record for an outage.
@@ -30,9 +34,9 @@ const DURATION_MAX: Duration = Duration::from_secs(3);
 
 /// One request, with what its client says about each of its locks.
 struct Candidate {
-    request: OpenRequest,
+    difference: Difference,
     statements: Vec<Statement>,
-    /// Whether the last comparison has found that it differs.
+    /// Whether the last comparison has found the same difference.
     has_differed: bool,
 }
 
@@ -54,9 +58,20 @@ impl Service {
             let time_is_over = self.runtime.sleep(DURATION_MAX);
             let mut results = results.buffer_unordered(CONCURRENT_MAX).take_until(time_is_over);
             let mut comparison = Comparison::default();
+            let mut differing_locks = 0;
             while let Some(result) = results.next().await {
-                if let Some((candidate, agreement)) = result {
-                    self.conclude(identity, session, candidate, agreement, &mut comparison);
+                let Some((candidate, agreement)) = result else { continue };
+                match agreement {
+                    Agreement::Same => {}
+                    Agreement::Released => comparison.released.push(candidate.difference.number),
+                    _ if candidate.has_differed => {
+                        self.resolve(identity, session, &candidate, agreement, &mut comparison);
+                    }
+                    _ => {
+                        differing_locks += candidate.statements.len();
+                        let has_room = differing_locks <= DIFFERENCES_MAX;
+                        comparison.differences.extend(has_room.then_some(candidate.difference));
+                    }
                 }
             }
             Ok(comparison)
@@ -70,10 +85,9 @@ impl Service {
         request: &CompareRequest,
     ) -> Result<SessionHandle, Error> {
         let session = request.session.ok_or_else(|| Error::missing("session"))?;
-        for (field, list) in
-            [("requests", &request.requests), ("differences", &request.differences)]
-        {
-            if list.iter().map(OpenRequest::size).sum::<usize>() > LOCKS_MAX {
+        let locks = request.requests.iter().map(OpenRequest::size).sum();
+        for (field, count) in [("requests", locks), ("differences", request.differences.len())] {
+            if count > LOCKS_MAX {
                 let detail = format!("`{field}` must have at most {LOCKS_MAX} locks");
                 return Err(Error::field(field, BadReason::Range, detail));
             }
@@ -90,44 +104,42 @@ impl Service {
         let of_locks = candidate.statements.iter().map(|stated| self.backend.compare(stated));
         let of_locks = try_join_all(of_locks).await.ok()?.into_iter();
         // Over a database, a request for several locks is in only one of their queues.
-        let is_waiting = !candidate.request.waits.is_empty();
+        let is_waiting = candidate.statements.first()?.state == StatedState::Waits;
         let agreement = if is_waiting { of_locks.min() } else { of_locks.max() };
         Some((candidate, agreement?))
     }
 
-    fn conclude(
+    /// Acts on a difference that two comparisons have found.
+    fn resolve(
         &self,
         identity: &Identity,
         session: SessionHandle,
-        candidate: Candidate,
+        candidate: &Candidate,
         agreement: Agreement,
         comparison: &mut Comparison,
     ) {
-        let Candidate { request, statements, has_differed } = candidate;
-        let kind = match (agreement, statements[0].state) {
-            (Agreement::Same, _) => return,
-            (Agreement::Released, _) => return comparison.released.push(request.number),
-            _ if !has_differed => return comparison.differences.push(request),
-            (_, StatedState::Holds(_) | StatedState::Upgrades(_)) => {
-                comparison.lost.push(request.number);
+        let first = &candidate.statements[0];
+        let kind = match first.state {
+            StatedState::Holds(_) | StatedState::Upgrades(_) => {
+                comparison.lost.push(first.number);
                 LostWriteKind::Grant
             }
-            (_, StatedState::Waits) => {
-                comparison.repeat.push(request.number);
+            StatedState::Waits => {
+                comparison.repeat.push(first.number);
                 LostWriteKind::Waiter
             }
-            (_, StatedState::Closed) => {
+            StatedState::Closed => {
                 self.backend.submit_later(Command::Cancel(Box::new(Cancel {
                     caller: identity.caller(),
-                    names: statements.iter().map(|stated| stated.name.clone()).collect(),
+                    names: candidate.statements.iter().map(|stated| stated.name.clone()).collect(),
                     session: Some(session),
-                    request: RequestId::numbered(request.number),
+                    request: RequestId::numbered(first.number),
                 })));
                 LostWriteKind::Release
             }
         };
         if agreement == Agreement::Unexplained {
-            self.count_lost_write(identity, kind, session.id, Some(&statements[0].name));
+            self.count_lost_write(identity, kind, session.id, Some(&first.name));
         }
     }
 
@@ -161,13 +173,24 @@ fn listed(session: SessionId, comparison: &CompareRequest) -> Vec<Candidate> {
             name: name.clone(),
             state,
         };
+        let difference = Difference::new(number, state_of(request));
         Candidate {
-            request: request.clone(),
             statements: held.chain(awaited).map(statement).collect(),
-            has_differed: earlier.get(&number) == Some(&request),
+            has_differed: earlier.get(&number) == Some(&&difference),
+            difference,
         }
     };
     comparison.requests.iter().map(candidate).collect()
+}
+
+/// A text that changes with the state of a request. Its locks stay the same, and their tokens only rise.
+fn state_of(request: &OpenRequest) -> String {
+    let tokens: u128 = request.holds.iter().map(|lock| u128::from(lock.token.get())).sum();
+    match request {
+        OpenRequest { holds, .. } if holds.is_empty() => "waits".to_owned(),
+        OpenRequest { upgrading: true, .. } => format!("upgrades-{tokens}"),
+        _ => format!("holds-{tokens}"),
+    }
 }
 
 /// The stored requests that the client would have listed if they were open.
@@ -177,7 +200,7 @@ fn unlisted(
     stored: Vec<(u64, LockName)>,
 ) -> Vec<Candidate> {
     let open = BTreeSet::from_iter(comparison.requests.iter().map(|it| it.number));
-    let earlier = comparison.differences.iter().filter(|it| **it == OpenRequest::new(it.number));
+    let earlier = comparison.differences.iter().filter(|it| it.state == CLOSED);
     let earlier = BTreeSet::from_iter(earlier.map(|it| it.number));
     let range = comparison.from..comparison.below;
     // Those that have differed come first, so that the limit does not leave them out.
@@ -190,7 +213,7 @@ fn unlisted(
         }
     }
     let candidate = |((is_new, number), statements): ((bool, u64), _)| Candidate {
-        request: OpenRequest::new(number),
+        difference: Difference::new(number, CLOSED.to_owned()),
         statements,
         has_differed: !is_new,
     };

@@ -92,7 +92,10 @@ impl RequestNumber {
 impl Drop for Entry {
     fn drop(&mut self) {
         let Table { numbers, reentrant } = &mut *self.table.lock();
-        let Some(key) = &self.reentrant else { return drop(numbers.open.remove(&self.number)) };
+        let Some(key) = &self.reentrant else {
+            numbers.open.remove(&self.number);
+            return;
+        };
         let levels = reentrant.get_mut(key).expect("each open level is counted");
         levels.count -= 1;
         if *self.is_first_level.get_mut() {

@@ -9,6 +9,7 @@
 
 mod behavior;
 mod closing;
+mod comparisons;
 #[cfg(feature = "databases")]
 mod databases;
 mod downloads;

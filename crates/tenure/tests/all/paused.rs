@@ -30,7 +30,11 @@ pub(crate) fn runtime() -> Arc<dyn Runtime> {
 }
 
 pub(crate) async fn service() -> Service {
-    let store = intercept(Arc::new(Memory::new()), Arc::new(Latency));
+    service_over(Arc::new(Memory::new())).await
+}
+
+pub(crate) async fn service_over(memory: Arc<Memory>) -> Service {
+    let store = intercept(memory, Arc::new(Latency));
     let options = Options {
         store,
         scope: Scope::All,

@@ -255,6 +255,7 @@ async fn invalid_bodies_are_rejected_on_every_route() {
         "/v1/release",
         "/v1/sessions",
         "/v1/sessions/s-1/keepalive",
+        "/v1/sessions/s-1/compare",
         "/v1/sessions/s-1/end",
         "/v1/keys",
         "/v1/drain",

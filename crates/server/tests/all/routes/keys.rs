@@ -52,6 +52,7 @@ async fn a_role_includes_the_routes_of_lower_roles() {
         ("/v1/release", json!({"lease": "x".repeat(32)})),
         ("/v1/sessions", json!({})),
         (&format!("/v1/sessions/{id}/keepalive"), json!({"session": handle})),
+        (&format!("/v1/sessions/{id}/compare"), json!({"session": handle})),
     ];
     for (path, body) in lock_routes {
         let refused = api.post_as(&reader, path, body.clone()).await;

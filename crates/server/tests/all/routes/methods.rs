@@ -38,6 +38,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("/v1/release", "/v1/release", "POST, OPTIONS"),
     ("/v1/sessions", "/v1/sessions", "GET, HEAD, POST, OPTIONS"),
     ("/v1/sessions/{id}", "/v1/sessions/s-1", "GET, HEAD, OPTIONS"),
+    ("/v1/sessions/{id}/compare", "/v1/sessions/s-1/compare", "POST, OPTIONS"),
     ("/v1/sessions/{id}/keepalive", "/v1/sessions/s-1/keepalive", "POST, OPTIONS"),
     ("/v1/sessions/{id}/events", "/v1/sessions/s-1/events", "GET, HEAD, OPTIONS"),
     ("/v1/sessions/{id}/release", "/v1/sessions/s-1/release", "POST, OPTIONS"),

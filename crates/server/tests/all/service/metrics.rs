@@ -6,7 +6,7 @@ use super::eventually;
 use crate::fixture::Server;
 
 /// The names that operators' dashboards and alerts rely on.
-const NAMES: [&str; 37] = [
+const NAMES: [&str; 38] = [
     "tenure_build_info",
     "tenure_ready",
     "tenure_uptime_seconds",
@@ -24,6 +24,7 @@ const NAMES: [&str; 37] = [
     "tenure_handover_seconds_count",
     "tenure_renewals_total{outcome=\"renewed\"}",
     "tenure_releases_lost_total",
+    "tenure_lost_writes_total{kind=\"grant\"}",
     "tenure_request_replays_total",
     "tenure_deadlocks_total",
     "tenure_changes_total{kind=\"lock\"}",
@@ -56,7 +57,7 @@ tenure_grants_ended_total{reason="released|expired|session_ended|broken|handed_o
 tenure_acquire_wait_seconds{mode}  tenure_hold_seconds{mode}  tenure_handover_seconds
 tenure_renewals_total{outcome}     tenure_releases_lost_total     tenure_request_replays_total     tenure_deadlocks_total
 tenure_changes_total{kind}         tenure_feed_lag_seconds           tenure_feed_resyncs_total  tenure_feed_slow_total
-tenure_messages_published_total    tenure_messages_delivered_total
+tenure_messages_published_total    tenure_messages_delivered_total   tenure_lost_writes_total{kind}
 tenure_http_requests_total{route,method,status,code} tenure_http_request_seconds{route} tenure_http_held_answers  tenure_http_connections
 tenure_auth_failures_total{reason}                   tenure_limit_hits_total{limit}     tenure_key_held{key}  tenure_key_expiry_seconds{key}  tenure_tls_expiry_seconds
 tenure_log_sync_seconds  tenure_log_batch_commands  tenure_log_bytes  tenure_snapshot_seconds  tenure_disk_free_bytes  tenure_log_errors_total{op}

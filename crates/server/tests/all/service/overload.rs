@@ -134,6 +134,7 @@ async fn key_above_its_rate_keeps_and_ends_its_grants() {
     let handle = json!({"session": opened["session"]});
     for (path, body) in [
         (session("keepalive"), handle.clone()),
+        (session("compare"), handle.clone()),
         ("/v1/renew".to_owned(), lease.clone()),
         ("/v1/locks/a/release".to_owned(), lease),
         (session("end"), handle),

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_api::{CompareRequest, HeldGrant, OpenRequest};
+use tenure_api::{CompareRequest, Comparison, Difference, HeldGrant, OpenRequest};
 use tenure_core::SessionHandle;
 
 use super::SessionState;
@@ -42,7 +42,7 @@ pub(crate) async fn send(
     client: &Client,
     session: SessionHandle,
     mut body: CompareRequest,
-) -> Result<tenure_api::Comparison, Failure> {
+) -> Result<Comparison, Failure> {
     body.session = Some(session);
     let call = Compare { id: session.id, body };
     let answer = client.send_in_background(&call, LATE);
@@ -70,7 +70,7 @@ fn page(
     numbers: &OpenNumbers,
     details: &BTreeMap<u64, OpenRequest>,
     below: u64,
-    differences: &[OpenRequest],
+    differences: &[Difference],
 ) -> CompareRequest {
     let request = |number| details.get(&number).cloned().unwrap_or(OpenRequest::new(number));
     let mut body = CompareRequest::default();
@@ -107,7 +107,7 @@ mod tests {
         assert_eq!((first.from, first.below), (45, 311));
         assert_eq!(listed(&first), Vec::from_iter((45..=300).rev()));
 
-        let differences = [305, 290, 7].map(OpenRequest::new);
+        let differences = [305, 290, 7].map(|number| Difference::new(number, String::new()));
         let second = page(&numbers, &BTreeMap::new(), first.from, &differences);
         assert_eq!((second.from, second.below), (0, 45));
         assert_eq!(listed(&second), Vec::from_iter((1..45).rev().chain([290])));

@@ -65,7 +65,7 @@ final class AcquireBatch implements Pool.Sender {
     private Request beginAttempts() {
         var entries = callers.stream().map(it -> it.beginAttempt(session)).toList();
         var body = session.body(Map.of("requests", entries));
-        return new Request(session.path("acquire"), body, 0, this::hasAllResults, queues.size() > 1, false);
+        return new Request(session.path("acquire"), body, 0, this::hasAllResults, queues.size() > 1);
     }
 
     private void putBack() {

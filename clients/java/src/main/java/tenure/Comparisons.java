@@ -19,8 +19,7 @@ final class Comparisons {
     /** That of the last page. */
     private long from;
 
-    private Json.Verbatim differences = new Json.Verbatim("[]");
-    private List<Long> differing = List.of();
+    private List<Response> differences = List.of();
     private boolean isInFlight;
 
     Comparisons(Client client, Session session) {
@@ -49,9 +48,10 @@ final class Comparisons {
         if (isInFlight) {
             return;
         }
+        var differing = differences.stream().map(it -> it.number("number")).toList();
         Page page = Page.of(open, from > 0 ? from : nextNumber, differing);
         Map<String, Object> body = session.body(page.fields(client.namespace()));
-        body.put("differences", differences);
+        body.put("differences", differences.stream().map(Comparisons::toFields).toList());
         client.servers().sendOptional(toRequest(body), this::receive);
         from = page.from();
         isInFlight = true;
@@ -62,8 +62,13 @@ final class Comparisons {
         client.servers().sendOptional(toRequest(session.body(Map.of())), response -> {});
     }
 
+    private static Map<String, ?> toFields(Response difference) {
+        return Map.of("number", difference.number("number"), "state", difference.text("state"));
+    }
+
+    /** An empty list has no line, so the response may have none at all. */
     private Request toRequest(Map<String, ?> body) {
-        return Request.post(session.path("compare"), body, "differences").expectingJson();
+        return new Request(session.path("compare"), body, 0, response -> true);
     }
 
     private void receive(Response response) {
@@ -71,10 +76,7 @@ final class Comparisons {
         if (!response.isSuccess() || !session.isRenewed()) {
             return;
         }
-        differing = response.list("differences", "number").stream()
-                .map(difference -> difference.number("number"))
-                .toList();
-        differences = new Json.Verbatim(response.text("differences"));
+        differences = response.list("differences", "state");
         findAll(response, "released").forEach(OpenRequest::markReleased);
         findAll(response, "lost").forEach(OpenRequest::markLost);
         findAll(response, "repeat").forEach(OpenRequest::repeat);

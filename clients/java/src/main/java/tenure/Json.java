@@ -5,14 +5,11 @@ import java.util.Collection;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
 
-/** Writes the bodies of requests. */
+/** Writes the bodies of requests. Responses are lines of text, so nothing reads JSON. */
 final class Json {
-    /** A value that is JSON already. */
-    record Verbatim(String text) {}
-
     private Json() {}
 
-    /** Accepts maps, collections, strings, numbers, booleans and {@link Verbatim}. */
+    /** Accepts maps, collections, strings, numbers and booleans. */
     static String write(Object value) {
         var json = new StringBuilder();
         append(json, value);
@@ -30,8 +27,6 @@ final class Json {
             json.append('"')
                     .append(text.replace("\\", "\\\\").replace("\"", "\\\""))
                     .append('"');
-        } else if (value instanceof Verbatim verbatim) {
-            json.append(verbatim.text());
         } else if (value instanceof Map<?, ?> members) {
             appendAll(json.append('{'), members.entrySet()).append('}');
         } else if (value instanceof Map.Entry<?, ?> member) {

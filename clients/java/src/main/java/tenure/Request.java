@@ -14,20 +14,14 @@ import java.util.function.Predicate;
  * @param holdNanos how long the server may hold back the response
  * @param isComplete tells Tenure's success from that of another server, and from a part of one
  * @param isIndependent whether it has acquires of several names, which must not delay each other
- * @param expectsJson whether a part of the response has to be sent back, for which lines lack the types
  */
 record Request(
-        String path,
-        Map<String, ?> body,
-        long holdNanos,
-        Predicate<Response> isComplete,
-        boolean isIndependent,
-        boolean expectsJson) {
+        String path, Map<String, ?> body, long holdNanos, Predicate<Response> isComplete, boolean isIndependent) {
     /** Short enough to leave a silent node behind a load balancer. */
     static final long HOLD_NANOS = TimeUnit.SECONDS.toNanos(5);
 
     Request(String path, Map<String, ?> body, long holdNanos, Predicate<Response> isComplete) {
-        this(path, body, holdNanos, isComplete, false, false);
+        this(path, body, holdNanos, isComplete, false);
     }
 
     /** A request that is answered at once, with the given field. */
@@ -63,10 +57,6 @@ record Request(
 
     static String encode(String name) {
         return URLEncoder.encode(name, UTF_8).replace("+", "%20");
-    }
-
-    Request expectingJson() {
-        return new Request(path, body, holdNanos, isComplete, isIndependent, true);
     }
 
     /** Omits the body, which has secrets. */

@@ -43,10 +43,6 @@ final class Response {
         return new Response(status, fields, "", null, Namespace.NONE);
     }
 
-    static Response parseJson(int status, String body) {
-        return new Response(status, JsonReader.read(body), "", null, Namespace.NONE);
-    }
-
     static Response of(Failure failure) {
         return new Response(0, Map.of(), "", failure, Namespace.NONE);
     }

@@ -68,14 +68,14 @@ final class Transport implements Channel {
         String key = credentials.key();
         SSLContext tls = credentials.tls();
         Connections.Reply http = exchange(moves, request);
-        Response response = parse(request, http);
+        Response response = Response.parse(http.statusCode(), http.body()).in(namespace);
         if (response.isKeyUnknown() || response.status() == 403) {
             credentials.reloadKey();
             credentials.reloadCertificates();
             boolean hasChanged = !key.equals(credentials.key()) || tls != credentials.tls();
             if (hasChanged && response.isProblem()) {
                 http = exchange(moves, request);
-                response = parse(request, http);
+                response = Response.parse(http.statusCode(), http.body()).in(namespace);
             }
         }
         if (response.isSuccess() ? request.isComplete().test(response) : response.isProblem()) {
@@ -90,12 +90,6 @@ final class Transport implements Channel {
             isClosed = true;
             current.leave();
         }
-    }
-
-    private Response parse(Request request, Connections.Reply http) {
-        return request.expectsJson()
-                ? Response.parseJson(http.statusCode(), http.body())
-                : Response.parse(http.statusCode(), http.body()).in(namespace);
     }
 
     private Connections.Reply exchange(long moves, Request request) throws IOException, InterruptedException {
@@ -113,8 +107,7 @@ final class Transport implements Channel {
     }
 
     private HttpRequest toHttp(Address address, Request request) throws UnknownHostException {
-        var http = HttpRequest.newBuilder(hosts.uri(address, request.path()));
-        http.header("Accept", request.expectsJson() ? "application/json" : "text/plain");
+        var http = HttpRequest.newBuilder(hosts.uri(address, request.path())).header("Accept", "text/plain");
         headers.forEach(header -> http.header(header.getKey(), header.getValue()));
         if (headers.stream().noneMatch(header -> header.getKey().equalsIgnoreCase("User-Agent"))) {
             http.header("User-Agent", USER_AGENT);

@@ -32,9 +32,9 @@ final class ComparisonsTest extends Fixture {
 
         var restored = own(new Server(directory, backup, "disk"));
         proxy.switchTo(restored);
-        assertEquals("unknown", lost.lost().get().reason());
         // It can have the token of the lost grant.
         Grant successor = client.acquire("lost");
+        assertEquals("unknown", lost.lost().get().reason());
         eventually(() -> restored.isFree("staging/released"));
         restored.awaitQueue("staging/busy", 1);
         assertTrue(kept.isValid() && successor.isValid());
