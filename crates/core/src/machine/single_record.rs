@@ -350,6 +350,12 @@ impl Machine {
         self.state.tickets.get(&ticket).map(|ticket| lease_key(&ticket.lease.hash()))
     }
 
+    /// The lease of a request or of the grant that an upgrade converts, while it waits and after its grant.
+    pub fn lease_of_waiter(&self, ticket: TicketId) -> Option<LeaseKey> {
+        let converted = self.state.upgrades.get(&ticket).map(|upgrade| upgrade.ticket);
+        self.lease_of(converted.or_else(|| self.grant_of(ticket)).unwrap_or(ticket))
+    }
+
     /// Until the next [`Machine::save`], these tickets end without a delay: their requests still wait for other locks.
     pub fn set_undelivered(&mut self, tickets: BTreeSet<TicketId>) {
         self.loaded.undelivered = tickets;

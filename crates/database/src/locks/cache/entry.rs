@@ -2,13 +2,14 @@
 //! commands and connected clients.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{
-    Acquire, Command, LockName, Machine, Refusal, Settled, SubmitError, Superseded, TicketId,
-    WorkClass,
+    Acquire, Command, LeaseKey, LockName, Machine, Refusal, Settled, SubmitError, Superseded,
+    TicketId, WorkClass,
 };
 use tenure_runtime::Moment;
 use tokio::sync::oneshot;
@@ -19,7 +20,7 @@ use crate::context::Context;
 use crate::locks::cache::observed_deadlines::ObservedDeadlines;
 use crate::locks::cache::snapshot::{RecordSnapshot, RecordSummary};
 use crate::locks::several::step::MultiLockStep;
-use crate::locks::worker::decide::{Listener, is_sessionless};
+use crate::locks::worker::decide::{Listener, ListenerResults, is_sessionless};
 use crate::locks::worker::outcome::Reply;
 use crate::locks::worker::pending::PendingQueue;
 use crate::options::Scope;
@@ -74,6 +75,8 @@ pub(crate) struct Disconnect {
 pub(crate) struct Waiter {
     pub(crate) generation: u64,
     pub(crate) request: Option<Arc<Acquire>>,
+    /// See [`Listener::lease`].
+    pub(crate) lease: Option<LeaseKey>,
     /// The end of its wait.
     pub(crate) until: Moment,
     /// How long the client had waited, and when that was reported. The rest of the wait counts from there.
@@ -212,6 +215,7 @@ impl LockEntry {
         let state = self.state.lock();
         let listener = |(ticket, waiter): (&TicketId, &Waiter)| Listener {
             ticket: *ticket,
+            lease: waiter.lease,
             asked: waiter.request.clone(),
             session_end: None,
             is_over: waiter.until.since(now) <= waiter.timeout_tolerance(),
@@ -223,6 +227,7 @@ impl LockEntry {
     pub(crate) fn attach_waiter(
         &self,
         ticket: TicketId,
+        lease: Option<LeaseKey>,
         request: Option<Acquire>,
         until: Moment,
         reported_wait: (Duration, Moment),
@@ -231,8 +236,8 @@ impl LockEntry {
         state.last_generation += 1;
         let generation = state.last_generation;
         let (sender, receiver) = oneshot::channel();
-        let waiter =
-            Waiter { generation, request: request.map(Arc::new), until, reported_wait, sender };
+        let request = request.map(Arc::new);
+        let waiter = Waiter { generation, request, lease, until, reported_wait, sender };
         if let Some(older) = state.waiters.insert(ticket, waiter) {
             // The earlier connection may have ended.
             let _ = older.sender.send(Err(Superseded));
@@ -277,15 +282,13 @@ impl LockEntry {
     }
 
     /// Delivers the results of waiters. They were decided at `at`, `passed` ago.
-    pub(crate) fn settle(
-        &self,
-        settled: BTreeMap<TicketId, Settled>,
-        at: Moment,
-        passed: Duration,
-    ) {
+    pub(crate) fn settle(&self, settled: ListenerResults, at: Moment, passed: Duration) {
         let mut state = self.state.lock();
-        for (ticket, outcome) in settled {
-            let Some(waiter) = state.waiters.remove(&ticket) else { continue };
+        for ((ticket, lease), outcome) in settled {
+            let waiter = match state.waiters.entry(ticket) {
+                Entry::Occupied(waiter) if waiter.get().lease == lease => waiter.remove(),
+                _ => continue,
+            };
             let outcome = match outcome {
                 Settled::Granted(mut granted) => {
                     let (waited, then) = waiter.reported_wait;

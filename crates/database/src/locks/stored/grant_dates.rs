@@ -9,9 +9,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{
-    Answer, Holder, LockView, RecordState, RecordTicket, Refusal, Released, Settled, TicketId,
-    Token, WallTime,
+    Answer, Holder, LockView, RecordState, RecordTicket, Refusal, Released, Settled, Token,
+    WallTime,
 };
+
+use crate::locks::worker::decide::ListenerResults;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GrantDates(pub(crate) BTreeMap<Token, WallTime>);
@@ -34,7 +36,7 @@ impl GrantDates {
     pub(crate) fn correct(
         &self,
         answers: &mut [Answer],
-        settled: &mut BTreeMap<TicketId, Settled>,
+        settled: &mut ListenerResults,
         now: WallTime,
     ) {
         for answer in answers {

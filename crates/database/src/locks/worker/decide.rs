@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
-    Acquire, Answer, Batch, Change, Command, Deadline, Ended, Life, Machine, Refusal, SessionEnd,
-    Settled, TicketId, Time, WallTime, limits,
+    Acquire, Answer, Batch, Change, Command, Deadline, Ended, LeaseKey, Life, Machine, Refusal,
+    SessionEnd, Settled, TicketId, Time, WallTime, limits,
 };
 use tenure_runtime::Moment;
 
@@ -20,6 +20,8 @@ use crate::sessions::entry::SessionValidity;
 #[derive(Clone, Debug)]
 pub(crate) struct Listener {
     pub(crate) ticket: TicketId,
+    /// Identifies the request. A database that has lost writes gives the same ticket to another one.
+    pub(crate) lease: Option<LeaseKey>,
     /// The request; `None`: an upgrade of a held lock.
     pub(crate) asked: Option<Arc<Acquire>>,
     /// Whether its wait is over. Another coordinator may have ended it a moment before.
@@ -65,6 +67,9 @@ impl BatchInput {
     }
 }
 
+/// The results of listeners that no longer wait, by their tickets and leases.
+pub(crate) type ListenerResults = BTreeMap<(TicketId, Option<LeaseKey>), Settled>;
+
 /// The result of a batch.
 #[derive(Debug)]
 pub(crate) struct BatchResult {
@@ -76,8 +81,9 @@ pub(crate) struct BatchResult {
     pub(crate) changed: bool,
     /// One for each command.
     pub(crate) answers: Vec<Answer>,
-    /// The results of listeners that no longer wait.
-    pub(crate) settled: BTreeMap<TicketId, Settled>,
+    /// The leases of the requests that were answered as queued.
+    pub(crate) queued: BTreeMap<TicketId, LeaseKey>,
+    pub(crate) settled: ListenerResults,
     pub(crate) changes: Vec<Change>,
 }
 
@@ -133,6 +139,11 @@ pub(crate) fn decide(
         first.settled.into_iter().chain(second.settled).collect();
     let mut settled = settle(machine, &input.listeners, &settled);
     let mut answers = second.answers;
+    let lease_of_queued = |answer: &Answer| match answer {
+        Answer::Queued(queued) => Some((queued.ticket, machine.lease_of_waiter(queued.ticket)?)),
+        _ => None,
+    };
+    let queued = answers.iter().filter_map(lease_of_queued).collect();
     metadata.dates.correct(&mut answers, &mut settled, wall);
     let state = machine.save();
     metadata.dates.update(&before.state, &state, wall);
@@ -141,7 +152,7 @@ pub(crate) fn decide(
     let changed = state != before.state || metadata != *before.metadata;
     let content = RecordContent { state, metadata: metadata.into(), pages: before.pages.clone() };
     let changes = first.changes.into_iter().chain(second.changes).collect();
-    BatchResult { now, content, changed, answers, settled, changes }
+    BatchResult { now, content, changed, answers, queued, settled, changes }
 }
 
 /// Adapts a command to the format of the record, and to several coordinators:
@@ -202,18 +213,19 @@ fn settle(
     machine: &mut Machine,
     listeners: &[Listener],
     results: &[(TicketId, Settled)],
-) -> BTreeMap<TicketId, Settled> {
+) -> ListenerResults {
     let mut settled = BTreeMap::new();
     for listener in listeners {
         let ticket = listener.ticket;
-        if machine.is_granted(ticket) == Some(false) {
+        let is_stored = machine.lease_of_waiter(ticket) == listener.lease;
+        if is_stored && machine.is_granted(ticket) == Some(false) {
             continue;
         }
-        let outcome = match machine.collect(ticket) {
+        let outcome = match is_stored.then(|| machine.collect(ticket)).flatten() {
             Some(granted) => Settled::Granted(Box::new(granted)),
             None => refusal_for(machine, listener, results),
         };
-        settled.insert(ticket, outcome);
+        settled.insert((ticket, listener.lease), outcome);
     }
     settled
 }

@@ -1,9 +1,10 @@
 //! Replies to the callers of a batch, and schedules the next one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Acquire, Answer, Command, Refusal, SubmitError, TicketId};
+use tenure_core::{Acquire, Answer, Command, LeaseKey, Refusal, SubmitError, TicketId};
 use tenure_runtime::Moment;
 
 use crate::context::GRACE_EXTENSION_INTERVAL;
@@ -41,7 +42,8 @@ impl Locks {
         for (pending, answer) in batch.pending.into_iter().zip(decision.answers) {
             let ticket = new_ticket(&pending.command, &answer);
             let reply = age_answer(answer, passed).ok_or(SubmitError::Unknown);
-            let reply = reply.map(|answer| self.reply(entry, &pending.command, answer, at));
+            let reply = reply
+                .map(|answer| self.reply(entry, &pending.command, answer, &decision.queued, at));
             let is_valid = reply.is_ok();
             let undelivered = match pending.reply {
                 Some(sender) => sender.send(reply).err(),
@@ -71,14 +73,17 @@ impl Locks {
         entry: &LockEntry,
         command: &Command,
         answer: Answer,
+        leases: &BTreeMap<TicketId, LeaseKey>,
         at: Moment,
     ) -> Reply {
         match answer {
             Answer::Queued(queued) => {
                 let (ticket, reported_wait) = (queued.ticket, (queued.waited, at));
                 let until = at + queued.wait_left;
+                let lease = leases.get(&ticket).copied();
+                let request = acquire_of(command).cloned();
                 let (generation, receiver) =
-                    entry.attach_waiter(ticket, acquire_of(command).cloned(), until, reported_wait);
+                    entry.attach_waiter(ticket, lease, request, until, reported_wait);
                 let (name, is_named) = (entry.name.clone(), can_reclaim(command));
                 let target = WaitTarget::Lock { name, ticket, generation, is_named };
                 let outcome = Outcome::new(self.clone(), target, receiver);
