@@ -3,6 +3,7 @@
 //! The checker knows what no engine and no client knows: true time, the order of commits, and what each client believes
 //! to hold. It gets each commit at the moment it happens. It keeps the first violation, which ends the run.
 
+mod agreement;
 mod belief;
 mod deadlock;
 mod fairness;
@@ -21,6 +22,7 @@ mod violation;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure::Loss;
@@ -37,6 +39,7 @@ use crate::deployment::table_state::TableState;
 use crate::engine::record::{Inspected, LockRecord, RecordDecoder, RowRecord};
 use crate::store::Commit;
 use crate::world::{Clock, World};
+use agreement::AGREEMENT;
 use deadlock::Deadlocks;
 use jobs::Jobs;
 use redis_keys::RedisKeys;
@@ -70,9 +73,51 @@ impl Checker {
         self.state.lock().promises.expect_punctuality();
     }
 
-    /// From now on the database may lose writes, and with them every guarantee but that tokens rise.
+    /// From now on the database may lose writes, and with them every guarantee but G2 and G14.
     pub fn expect_lost_writes(&self) {
         self.state.lock().loses_writes = true;
+    }
+
+    /// From now on a client and the storage may disagree only for this long, because there are no other faults.
+    pub(crate) fn expect_agreement_within(&self, limit: Duration) {
+        let micros = u64::try_from(limit.as_micros()).expect("a span of a run");
+        self.state.lock().agreement.expect_within(micros);
+    }
+
+    /// The storage has lost writes, and now has these keys and revisions.
+    pub(crate) fn writes_lost(&self, versions: &[(String, u64)]) {
+        self.state.lock().agreement.writes_lost(versions);
+    }
+
+    /// Looks for disagreements between the clients and the storage.
+    pub(crate) fn compare_with_storage(&self) {
+        self.check(|state, now| state.agreement.compare(&state.beliefs, now));
+    }
+
+    /// A server has told its operator of a lost write.
+    pub(crate) fn lost_write_reported(&self, what: &str) {
+        self.check(|state, _| state.agreement.reported(what));
+    }
+
+    /// A comparison has stopped the work under a grant.
+    pub(crate) fn stopped_by_comparison(&self, tokens: &BTreeMap<LockName, Token>) {
+        self.check(|state, _| match state.loses_writes {
+            true => state.agreement.stopped(tokens),
+            false => violated(AGREEMENT, format!("nothing was lost, but {tokens:?} is unknown")),
+        });
+    }
+
+    /// Runs the acquire of a task, whose requests have the task's name as their note.
+    pub(crate) async fn acquiring<T>(&self, task: &str, acquire: impl Future<Output = T>) -> T {
+        self.state.lock().agreement.acquire_begins(task);
+        let result = acquire.await;
+        self.state.lock().agreement.acquire_ends(task);
+        result
+    }
+
+    /// A request with this note reached an engine.
+    pub(crate) fn requested(&self, note: &str, owner: &str) {
+        self.state.lock().agreement.requested(note, owner);
     }
 
     /// From now on clients must be served, because a majority serves and they can reach it.
@@ -161,6 +206,13 @@ impl Checker {
                 _ => None,
             };
             return self.row_written(&name, record);
+        }
+        if let (Some(Inspected::Lock(record, _)), Some(name)) = (&inspected, &lock) {
+            let version = (commit.key.as_str().to_owned(), commit.revision.order());
+            self.check(|state, now| match state.loses_writes {
+                true => state.agreement.committed(version, name, record, &state.beliefs, now),
+                false => Ok(()),
+            });
         }
         match (inspected, lock) {
             (Some(Inspected::Session { id, ended: Some(end) }), _) => {
@@ -409,7 +461,7 @@ impl Checker {
         let mut state = self.state.lock();
         if let Err(violation) = check(&mut state, now)
             && state.violation.is_none()
-            && (!state.loses_writes || ["G2", "bug"].contains(&violation.guarantee))
+            && (!state.loses_writes || ["G2", AGREEMENT, "bug"].contains(&violation.guarantee))
         {
             state.violation = Some(violation.clone());
             drop(state);

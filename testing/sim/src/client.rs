@@ -35,13 +35,14 @@ use crate::deployment::{Deployment, Url, caller, sure};
 use crate::world::Node;
 
 /// Every bug that can be injected into the library.
-pub const LIBRARY_BUGS: [LibraryBug; 6] = [
+pub const LIBRARY_BUGS: [LibraryBug; 7] = [
     LibraryBug::KeepsItsConnection,
     LibraryBug::WaitsForEachServer,
     LibraryBug::KeepsOldValidityAfterUpgrade,
     LibraryBug::OmitsOuterLease,
     LibraryBug::ForgetsStoppedRuns,
     LibraryBug::HidesFailedRuns,
+    LibraryBug::NeverCompares,
 ];
 
 /// Attempts of one request before a client stops.

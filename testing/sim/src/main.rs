@@ -24,7 +24,7 @@ const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-wri
   --seed N              replays one seed and shows the end of its trace
   --seeds COUNT         runs this many seeds, beginning with --seed or 0
   --stale               the database may return stale reads
-  --lost-writes         the database loses writes in failovers; only tokens are checked
+  --lost-writes         the database goes back in time or loses records; with --calm, clients must notice in time
   --crowded             many clients share few connections to the database, and form batches
   --clocks-apart N      largest error of a clock's rate, in millionths; the rules allow for 5000
   --calm                no faults

@@ -138,6 +138,9 @@ impl RunState {
         if let Some(founder) = self.drawn.founder {
             self.factory.cluster().expect("only a cluster grows").begin_with(founder);
         }
+        if self.drawn.lost_writes.is_some() && self.drawn.level == FaultLevel::None {
+            self.checker.expect_agreement_within(*self.drawn.limits.ttls.end() * 2);
+        }
         match self.drawn.workload {
             WorkloadKind::Jobs => {
                 let clock = |server| self.deployment.server(server).lock().node.clock();

@@ -84,7 +84,19 @@ impl SimStore {
     /// Lets a replica take over that lacks the writes of the last `lag`.
     pub fn fail_over(&self, lag: Duration) {
         let lag = u64::try_from(lag.as_micros()).expect("a span of a run");
-        self.0.table.lock().fail_over(self.0.world.now().saturating_sub(lag));
+        let now = self.0.world.now();
+        self.0.table.lock().fail_over(now.saturating_sub(lag), now);
+        self.0.news.notify_waiters();
+    }
+
+    /// Deletes a record behind the back of the driver, so that no watch reports it.
+    pub fn lose(&self, key: &str) {
+        self.0.table.lock().lose(key, self.0.world.now());
+    }
+
+    /// The key and the revision of each current row.
+    pub fn versions(&self) -> Vec<(String, u64)> {
+        self.0.table.lock().versions()
     }
 
     /// The current rows, for checks at the end.

@@ -17,6 +17,8 @@ pub enum InjectedBug {
     ForgetsStoppedRuns,
     /// A run whose work has failed is reported as finished.
     HidesFailedRuns,
+    /// The client ignores that a keep-alive asks for a comparison.
+    NeverCompares,
 }
 
 pub(crate) fn change_acquire(bug: Option<InjectedBug>, request: &mut AcquireRequest) {

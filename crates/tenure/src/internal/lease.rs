@@ -29,7 +29,7 @@ mod validity;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tenure_api::{Comparison, LostEvent, OpenRequest, RecalledEvent, Seconds};
+use tenure_api::{Comparison, LostEvent, OpenRequest, RecalledEvent, Renewed, Seconds};
 use tenure_core::{LockName, Token};
 use tenure_runtime::Moment;
 
@@ -256,6 +256,23 @@ impl LeaseMachine {
     /// The server has refused the renewal of a grant. During a release, that may be the release's own effect.
     pub(crate) fn renewal_refused(&mut self, reason: &LossReason) {
         self.lose_where(|grant| grant.phase == Phase::Held, reason);
+    }
+
+    /// The server has renewed a grant that had `sent_with` when the renewal was sent. Another token without an upgrade
+    /// means that the storage has lost the grant, and now has an earlier one or has made a second one.
+    pub(crate) fn check_renewed_tokens(
+        &mut self,
+        sent_with: &[(LockName, Token)],
+        renewed: &Renewed,
+    ) {
+        let several = renewed.locks.iter().flatten().map(|lock| (&lock.name, lock.token));
+        let stored = BTreeMap::from_iter(several.chain(renewed.name.as_ref().zip(renewed.token)));
+        if sent_with.iter().any(|(name, token)| stored.get(name).is_some_and(|it| it != token)) {
+            let is_unchanged = |grant: &GrantRecord| {
+                grant.phase == Phase::Held && !grant.is_upgrading && grant.tokens == sent_with
+            };
+            self.lose_where(is_unchanged, &LossReason::Unknown);
+        }
     }
 
     /// The server reports a loss, perhaps before the answer that granted the lock.

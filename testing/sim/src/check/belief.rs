@@ -122,6 +122,15 @@ impl Beliefs {
         self.held.retain(|_, belief| belief.client != client);
     }
 
+    /// The lock and the token of each grant that a client relies on now.
+    pub(super) fn all(&self, now: u64) -> impl Iterator<Item = (&str, u64)> {
+        self.held.values().filter(move |it| it.until > now).map(|it| (it.name.as_str(), it.token))
+    }
+
+    pub(super) fn has(&self, name: &str, token: u64, now: u64) -> bool {
+        self.all(now).any(|grant| grant == (name, token))
+    }
+
     /// Checks that all clients that believe to hold the lock now may hold it together.
     fn fit(&self, name: &str, now: u64) -> Finding {
         let of_it = self.held.values().filter(|belief| belief.name == name && belief.until > now);

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use tenure_core::{Action, Owner, SessionEnd, SessionId, Token};
 
+use super::agreement::Agreement;
 use super::belief::Beliefs;
 use super::deadlock::Deadlocks;
 use super::fairness;
@@ -28,6 +29,7 @@ pub(super) struct CheckerState {
     pub(super) free_since: BTreeMap<String, Option<u64>>,
     sessions: BTreeMap<SessionId, SessionEnd>,
     pub(super) beliefs: Beliefs,
+    pub(super) agreement: Agreement,
     pub(super) liveness: Liveness,
     pub(super) tokens: Tokens,
     pub(super) pages: Pages,

@@ -37,6 +37,12 @@ impl TaskLimits {
         TaskLimits { ttls: ttl..=ttl, holds_for: ttl * 2, many }
     }
 
+    /// One TTL, and tasks that would not end a disagreement with the storage in time by themselves.
+    pub fn outlasting_two_ttls(many: bool) -> Self {
+        let ttl = Duration::from_secs(3);
+        TaskLimits { ttls: ttl..=ttl, holds_for: ttl * 5, many }
+    }
+
     /// Returns a random TTL.
     pub fn ttl(&self, rng: &mut Rng) -> Duration {
         rng.span(*self.ttls.start(), *self.ttls.end())

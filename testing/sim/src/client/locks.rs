@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use tenure::{
-    AcquireError, Code, Error, Grant, GrantError, Loss, ReleaseError, State, Tenure, UpgradeError,
-    Wanted,
+    AcquireError, Code, Error, Grant, GrantError, Loss, LossReason, ReleaseError, State, Tenure,
+    UpgradeError, Wanted,
 };
 use tenure_core::{Claim, LockName, Token, Want};
 
@@ -72,8 +72,9 @@ impl Client {
         if task.life == GrantLifetime::Renewed {
             request = request.ttl(task.ttl);
         }
-        let acquiring = request.wait(task.wait).lock_delay(task.lock_delay).acquire();
-        let mut grant = self.await_grant(&task, acquiring).await?;
+        let request = request.wait(task.wait).lock_delay(task.lock_delay).note(task.name.as_str());
+        let acquiring = self.await_grant(&task, request.acquire());
+        let mut grant = self.deployment.checker.acquiring(&task.name, acquiring).await?;
         // A pending future must not keep anything of a grant in effect after its conversion or its end.
         let _renewed = grant.renewed();
         if task.converts {
@@ -139,6 +140,9 @@ impl Client {
                 }
             }
         };
+        if loss.reason == LossReason::Unknown && grant.session().is_some() {
+            self.deployment.checker.stopped_by_comparison(grant.tokens());
+        }
         self.note_loss(grant.tokens(), &loss);
         // A response that arrives late must not bring the grant back.
         self.pause().await;

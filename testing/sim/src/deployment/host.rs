@@ -8,7 +8,7 @@ use tenure_core::{
     Answer, Command, FormatVersion, Granted, GrantedLock, Life, Note, Refusal, RequestName,
     SessionEnd, SessionId, SubmitError,
 };
-use tenure_service::{CountedEvent, Host};
+use tenure_service::{CountedEvent, Host, LostWriteKind};
 
 use super::{Deployment, sure};
 use crate::check::{RequestKey, SubmissionId};
@@ -70,6 +70,9 @@ impl Host for RequestHost {
                 }
                 let key = RequestKey { session, id: id.as_str().to_owned() };
                 checker.submitted(&owner, key, acquire.wants.len());
+                if let Some(note) = &acquire.note {
+                    checker.requested(note.as_str(), &owner);
+                }
                 let lock = match acquire.wants.as_slice() {
                     [only] if acquire.at_least.is_zero() => Some(only.name.as_str().to_owned()),
                     _ => None,
@@ -111,6 +114,16 @@ impl Host for RequestHost {
     }
 
     fn count(&self, event: CountedEvent<'_>) {
+        if let CountedEvent::WriteLost(lost) = event {
+            self.log(|| format!("reports {lost:?}"));
+            self.deployment.world.count(match lost.kind {
+                LostWriteKind::Grant => "lost grants reported",
+                LostWriteKind::Release => "lost releases reported",
+                LostWriteKind::Waiter => "lost waiters reported",
+                LostWriteKind::Session => "lost sessions reported",
+            });
+            return self.deployment.checker.lost_write_reported(&format!("{lost:?}"));
+        }
         let subject = self.subject.lock().clone();
         if let (CountedEvent::Granted(granted), Subject::Queued { owner, waited }) =
             (event, subject)

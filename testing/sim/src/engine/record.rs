@@ -87,6 +87,8 @@ pub struct HolderRecord {
     pub token: Token,
     /// How it holds the lock.
     pub claim: Claim,
+    /// Whether the grant lives as long as a session.
+    pub is_in_session: bool,
 }
 
 /// A waiter as it was committed.
@@ -130,6 +132,7 @@ impl LockRecord {
             owner: held.holder.owner.clone(),
             token: held.holder.token,
             claim: held.holder.claim,
+            is_in_session: held.holder.session.is_some(),
         });
         let holds = |owner: &Owner| view.holders.iter().any(|held| held.holder.owner == *owner);
         let waiters = view.queue.iter().filter(|waiter| !holds(&waiter.owner));

@@ -2,6 +2,7 @@
 
 mod growth;
 mod lost_disks;
+mod lost_writes;
 mod members;
 mod minority;
 mod operator;
@@ -17,8 +18,6 @@ use crate::engine::Scope;
 
 /// The longest that a server is down.
 const DOWN_MAX: Duration = Duration::from_secs(8);
-/// The writes of this long can be lost in a failover.
-const REPLICA_LAG_MAX: Duration = Duration::from_secs(5);
 /// The longest outage of the database.
 const OUTAGE_MAX: Duration = Duration::from_secs(15);
 
@@ -46,8 +45,8 @@ pub(super) fn start(state: &RunState, drawn: &Drawn) {
     if let (Some(at), Some(cluster)) = (drawn.blackout, state.factory.cluster()) {
         partitions::black_out(state, at, cluster.network());
     }
-    if let Some(longest) = drawn.failovers {
-        lose_writes(state, drawn.clone(), longest);
+    if let Some(longest) = drawn.lost_writes {
+        lost_writes::repeat(state, drawn.clone(), longest);
     }
     if let Some((_, at)) = drawn.upgrade {
         upgrade::begin_at(state, at);
@@ -117,21 +116,6 @@ fn crash_clients(state: &RunState, drawn: Drawn, longest: Duration) {
             }
             let again = client.lock().clone();
             again.start();
-        }
-    });
-}
-
-fn lose_writes(state: &RunState, drawn: Drawn, longest: Duration) {
-    let (world, store) = (state.world.clone(), state.store.clone());
-    let faults_enabled = state.faults_enabled.clone();
-    state.world.spawn(async move {
-        loop {
-            rest(&world, &drawn, longest).await;
-            if !*faults_enabled.lock() {
-                return;
-            }
-            world.count("failovers");
-            store.fail_over(world.with_rng(|rng| rng.span(Duration::ZERO, REPLICA_LAG_MAX)));
         }
     });
 }

@@ -38,7 +38,7 @@ pub struct Plan {
     pub clocks_apart: u64,
     /// Whether the database may return stale reads, as some databases do.
     pub stale_reads: bool,
-    /// Whether the database loses its last writes in failovers. Then only tokens are checked.
+    /// Whether the database loses its last writes in failovers, and single records. Then only G2 and G14 are checked.
     pub lost_writes: bool,
     /// Whether many clients share few connections to a slow database, so that their requests form batches.
     pub crowded: bool,
@@ -113,8 +113,8 @@ pub(super) struct Drawn {
     pub(super) client_crashes: Option<Duration>,
     /// The same for outages of the database, or of links between nodes.
     pub(super) outages: Option<Duration>,
-    /// The same for failovers of the database that lose writes.
-    pub(super) failovers: Option<Duration>,
+    /// The same for lost writes of the database.
+    pub(super) lost_writes: Option<Duration>,
     /// The same for silences of servers.
     pub(super) silences: Option<Duration>,
     /// The same for actions of an operator.
@@ -211,7 +211,7 @@ impl Plan {
             },
             balancer: is_balanced.then(|| rng.span(Duration::from_millis(500), seconds(2))),
             silences: if has_tables { None } else { every(rng, [0, 0, 30]) },
-            failovers: self.lost_writes.then_some(seconds(10)),
+            lost_writes: self.lost_writes.then_some(seconds(if has_faults { 10 } else { 25 })),
             crashes: every(rng, [0, 15, 40]),
             client_crashes: every(rng, [0, 0, 20]),
             outages: every(rng, if self.nodes.is_some() { [0, 8, 25] } else { [0, 0, 40] }),
@@ -277,6 +277,8 @@ impl Plan {
         match (self.nodes, self.faults) {
             (Some(nodes), _) => vec![Scope::All; nodes],
             (None, FaultLevel::Minority) => vec![Scope::All; 3],
+            // A simulated program has no event stream, whose watch tells a real one that its records have gone back.
+            (None, FaultLevel::None) if self.lost_writes => vec![Scope::All; servers],
             (None, _) => [vec![Scope::All; servers], vec![Scope::Own; programs]].concat(),
         }
     }
@@ -285,6 +287,7 @@ impl Plan {
         match self.faults {
             // Over a database, the first of several locks is idle while the request waits for the next one.
             FaultLevel::Minority => TaskLimits::long(self.many && self.nodes.is_some()),
+            FaultLevel::None if self.lost_writes => TaskLimits::outlasting_two_ttls(self.many),
             FaultLevel::None | FaultLevel::All => TaskLimits::short(self.many),
         }
     }

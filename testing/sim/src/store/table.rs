@@ -54,12 +54,26 @@ impl Table {
         }
     }
 
-    /// Loses the writes after a true time, and lets revisions jump, as the drivers do.
-    pub(super) fn fail_over(&mut self, replicated_until: u64) {
+    /// Loses the writes after a true time, lets revisions jump and refuses all earlier cursors, as the drivers do.
+    pub(super) fn fail_over(&mut self, replicated_until: u64, at: u64) {
         const JUMP: u64 = 1 << 24;
         self.keys.values_mut().for_each(|past| past.retain(|entry| entry.at <= replicated_until));
+        // A watch that has seen all changes must fall behind, too.
+        self.write(&Key::new("failover").expect("is a key"), None, Expected::Absent, at);
         self.last += JUMP;
         (self.failover_floor, self.failover_place) = (self.last, self.changes.len());
+    }
+
+    /// Removes a row without a change. Its revision stays as the floor.
+    pub(super) fn lose(&mut self, key: &str, at: u64) {
+        let past = self.keys.get_mut(key).expect("the row exists");
+        let order = past.last().expect("the row was written").order;
+        past.push(Entry { at, value: None, order });
+    }
+
+    pub(super) fn versions(&self) -> Vec<(String, u64)> {
+        let rows = self.keys.iter().filter_map(|(key, past)| Some((key, row(past)?)));
+        rows.map(|(key, row)| (key.as_str().to_owned(), row.revision.order())).collect()
     }
 
     /// The number of commits.

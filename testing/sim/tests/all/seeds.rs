@@ -1,5 +1,6 @@
 //! Runs locks on the database engine with many seeds.
 
+use tenure_sim::client::LibraryBug;
 use tenure_sim::{FaultLevel, Plan};
 
 use crate::runs::{all_are_answered, all_hold, all_repeat, is_found};
@@ -48,6 +49,29 @@ fn locks_survive_stale_reads() {
 #[test]
 fn tokens_rise_although_the_database_loses_writes() {
     all_hold(100, &Plan { lost_writes: true, ..Plan::default() });
+}
+
+#[test]
+fn clients_and_storage_agree_again_after_lost_writes() {
+    all_hold(600, &only_lost_writes()).often_have(&["failovers", "records deleted"]).have(&[
+        "lost grants reported",
+        "lost releases reported",
+        "lost sessions reported",
+        "lost waiters reported",
+        "restarts after lost writes",
+    ]);
+}
+
+#[test]
+fn client_that_never_compares_is_found() {
+    let plan = Plan { library_bug: Some(LibraryBug::NeverCompares), ..only_lost_writes() };
+    for disagreement in ["which is not stored", "no client uses", "waits in no queue"] {
+        assert!(is_found(300, &plan, disagreement), "{disagreement}");
+    }
+}
+
+fn only_lost_writes() -> Plan {
+    Plan { lost_writes: true, faults: FaultLevel::None, ..Plan::default() }
 }
 
 #[test]

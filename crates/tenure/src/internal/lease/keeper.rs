@@ -13,6 +13,8 @@ use crate::internal::call::Call;
 use crate::internal::calls::{KeepAlive, Renew};
 use crate::internal::cleanup::CleanupTask;
 use crate::internal::failover::LATE;
+#[cfg(feature = "simulation")]
+use crate::internal::injected_bug::InjectedBug;
 use crate::internal::retry::Backoff;
 use crate::internal::{Client, Denied, Failure, Obstacle, SessionEvent, logging};
 use crate::recall::Recall;
@@ -118,6 +120,8 @@ pub(crate) fn keep_alive<'a>(client: &'a Client, session: &'a SessionState) -> R
             kept.lost.into_iter().for_each(|lost| lease.report_loss(lost));
             kept.recalled.iter().for_each(|recalled| lease.report_recall(recalled, now));
         });
+        #[cfg(feature = "simulation")]
+        let compare = compare && client.options.injected_bug != Some(InjectedBug::NeverCompares);
         if compare {
             session.comparison_due.notify_one();
         }
@@ -128,6 +132,7 @@ pub(crate) fn keep_alive<'a>(client: &'a Client, session: &'a SessionState) -> R
 fn renew_grant<'a>(client: &'a Client, grant: &'a HeldGrant) -> Renewal<'a> {
     Box::pin(async move {
         let (sent, lease) = (client.now(), &grant.entry.lease);
+        let tokens = lease.read(|lease, _| lease.tokens(grant.entry.id).to_vec());
         let call = Renew(RenewRequest { ttl: Some(Seconds(lease.ttl)), ..grant.renewal() });
         let answer = send(client, &call, lease.ttl).await;
         if let Some(Denied::Lost(reason)) = answer.as_ref().err().and_then(Failure::denial) {
@@ -135,6 +140,7 @@ fn renew_grant<'a>(client: &'a Client, grant: &'a HeldGrant) -> Renewal<'a> {
         }
         let renewed = answer?;
         lease.update(|lease, now| {
+            lease.check_renewed_tokens(&tokens, &renewed);
             lease.renewed(sent, renewed.valid_for.get());
             if let Some(view) = renewed.recall {
                 let recall = Recall::new(view.within, &view.reason, view.by.as_ref());
@@ -150,7 +156,7 @@ async fn send<C: Call>(client: &Client, call: &C, ttl: Duration) -> Result<C::An
     let (late, at_most) = ((ttl / 9).clamp(LATE_MIN, LATE), (ttl / 3).min(RENEWAL_MAX));
     #[cfg(feature = "simulation")]
     let (late, at_most) = match client.options.injected_bug {
-        Some(crate::internal::injected_bug::InjectedBug::WaitsForEachServer) => (ttl, ttl),
+        Some(InjectedBug::WaitsForEachServer) => (ttl, ttl),
         _ => (late, at_most),
     };
     let answer =
