@@ -32,6 +32,8 @@ mod lock;
 #[cfg(feature = "all-tests")]
 mod login;
 #[cfg(feature = "all-tests")]
+mod lost_writes;
+#[cfg(feature = "all-tests")]
 mod messages;
 #[cfg(feature = "all-tests")]
 mod operator;

@@ -43,6 +43,10 @@ impl Server {
         Self::new(tempfile::tempdir().unwrap(), "", &DATA).started()
     }
 
+    pub(crate) fn start_with_shared_key() -> Self {
+        Self::new(tempfile::tempdir().unwrap(), "", &DATA).with_shared_key().started()
+    }
+
     /// With a self-signed certificate for this name.
     pub(crate) fn start_with_certificate(name: &str) -> Self {
         let home = tempfile::tempdir().unwrap();

@@ -1,0 +1,177 @@
+//! Real storages lose writes beside running programs, and all of them agree again.
+
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use tenure::{LossReason, Stop, blocking};
+use tenure_test_databases::loopback;
+use tenure_test_databases::postgres::Postgres;
+use tenure_test_databases::proxy::{Flow, Proxy};
+use tenure_test_databases::redis::Redis;
+
+use crate::server::{Process, SHARED_KEY, Server, TENURE, clean, eventually, run};
+
+/// Long enough to outlast a restart on a busy machine.
+const TTL: Duration = Duration::from_secs(12);
+/// Prints a line, and works until its input is closed.
+const WORK: [&str; 4] = ["--", "sh", "-c", "echo works; cat >/dev/null"];
+/// The exit status after a lost lock.
+const LOST: i32 = 75;
+
+fn start(server: &Server, arguments: &[&str]) -> Process {
+    let ttl = format!("--ttl={}s", TTL.as_secs());
+    Process::start(&mut server.tenure([arguments, &[&ttl], &WORK].concat()))
+}
+
+fn start_working(server: &Server, arguments: &[&str]) -> Process {
+    let mut process = start(server, arguments);
+    assert_eq!(process.line(), "works");
+    process
+}
+
+#[track_caller]
+fn assert_stopped(process: Process) {
+    let done = process.end();
+    assert!(done.code == LOST && done.stderr.contains("lost"), "{}: {}", done.code, done.stderr);
+}
+
+fn has_reported(server: &Server, kind: &str) -> bool {
+    let mut stream = TcpStream::connect(server.process.address).unwrap();
+    write!(stream, "GET /metrics HTTP/1.0\r\nAuthorization: Bearer {SHARED_KEY}\r\n\r\n").unwrap();
+    let mut metrics = String::new();
+    stream.read_to_string(&mut metrics).unwrap();
+    let name = format!("tenure_lost_writes_total{{kind=\"{kind}\"}} ");
+    metrics.lines().find_map(|line| line.strip_prefix(&name)).is_some_and(|count| count != "0")
+}
+
+/// Between `copy` and `go_back`, a program passes a lock to a command and takes another one, and a leader begins.
+fn check_rollback(
+    mut server: Server,
+    copy: impl FnOnce(&Server),
+    go_back: impl FnOnce(&mut Server),
+) {
+    let settings = tenure::Tenure::at(&server.url).api_key(SHARED_KEY).session_ttl(TTL);
+    let program = blocking::Tenure::connect_to(settings).unwrap();
+    let kept = program.lock("kept").acquire().unwrap();
+    let passed = program.lock("passed").acquire().unwrap();
+    let mut command = start(&server, &["lock", "passed"]);
+    server.await_waiters("passed", 1);
+    copy(&server);
+    passed.release().unwrap();
+    assert_eq!(command.line(), "works");
+    let later = program.lock("later").acquire().unwrap();
+    let leader = start_working(&server, &["elect", "leader", "--value=a"]);
+    go_back(&mut server);
+
+    assert_stopped(command);
+    assert_stopped(leader);
+    eventually("the program is told", || later.stop_notice().is_some());
+    let notice = later.stop_notice().unwrap();
+    assert!(
+        matches!(&notice, Stop::Lost { loss, .. } if loss.reason == LossReason::Unknown),
+        "{notice:?}"
+    );
+    server.stdout_of(&["lock", "passed", "--wait=25s", "--", "true"]);
+    assert_eq!(kept.stop_notice(), None);
+    assert_eq!(server.json(&["why", "kept"])["holders"][0]["token"], kept.token().get());
+    for kind in ["grant", "release", "session"] {
+        eventually(&format!("a lost {kind} is counted"), || has_reported(&server, kind));
+    }
+    assert!(server.log().contains("writes_lost"), "{}", server.log());
+}
+
+#[test]
+fn redis_crashes() {
+    let redis = Redis::start(&[("appendonly", "no")]).unwrap();
+    let server = Server::start_over(&format!("redis://127.0.0.1:{}", redis.port));
+    check_rollback(server, |_| save(&redis), |_| crash(&redis));
+}
+
+#[test]
+fn program_without_a_server_releases_again_after_a_crash_of_redis() {
+    let redis = Redis::start(&[("appendonly", "no")]).unwrap();
+    let url = format!("redis://127.0.0.1:{}", redis.port);
+    let connect = || blocking::Tenure::connect_to(tenure::Tenure::at(&url).session_ttl(TTL));
+    let program = connect().unwrap();
+    let grant = program.lock("released").acquire().unwrap();
+    save(&redis);
+    grant.release().unwrap();
+    crash(&redis);
+    let other = connect().unwrap();
+    other.lock("released").wait(TTL * 2).acquire().unwrap().release().unwrap();
+}
+
+fn save(redis: &Redis) {
+    redis.ask(&["SAVE"]).unwrap();
+}
+
+fn crash(redis: &Redis) {
+    redis.server.kill().unwrap();
+    redis.start_again().unwrap();
+}
+
+#[test]
+fn standby_of_postgres_is_promoted_too_early() {
+    let primary = Postgres::start(&[]).unwrap();
+    let database = primary.fresh_database().unwrap();
+    let standby = primary.replica().unwrap();
+    let proxy = Proxy::start(loopback(primary.port), Flow::forward_all);
+    let url = format!("postgres://{}@{}/{database}", primary.login(), proxy.address);
+    let detach = |_: &Server| {
+        for (server, setting) in
+            [(&primary, "synchronous_standby_names"), (&standby, "primary_conninfo")]
+        {
+            server.sql("postgres", &format!("ALTER SYSTEM SET {setting} = ''")).unwrap();
+            server.sql("postgres", "SELECT pg_reload_conf()").unwrap();
+        }
+        let standbys = || primary.sql("postgres", "SELECT count(*) FROM pg_stat_replication");
+        eventually("the standby is detached", || standbys().unwrap().trim() == "0");
+    };
+    let fail_over = |_: &mut Server| {
+        standby.promote().unwrap();
+        primary.kill().unwrap();
+        proxy.lead_to(Some(loopback(standby.port)));
+    };
+    check_rollback(Server::start_over(&url), detach, fail_over);
+}
+
+#[test]
+fn backup_is_restored() {
+    let back_up = |server: &Server| drop(server.stdout_of(&["cluster", "backup", "backup"]));
+    let restore = |server: &mut Server| {
+        server.stdout_of(&["cluster", "restore", "backup", "--data", "restored"]);
+        server.kill();
+        std::fs::rename(server.file("data"), server.file("old")).unwrap();
+        std::fs::rename(server.file("restored"), server.file("data")).unwrap();
+        std::fs::write(server.file("data/api-key"), SHARED_KEY).unwrap();
+        server.start_again();
+    };
+    check_rollback(Server::start_with_shared_key(), back_up, restore);
+}
+
+#[test]
+fn records_are_deleted_by_hand() {
+    let postgres = Postgres::start(&[]).unwrap();
+    let database = postgres.fresh_database().unwrap();
+    let url = format!("postgres://{}@127.0.0.1:{}/{database}", postgres.login(), postgres.port);
+    let server = Server::start_over(&url);
+    let leader = start_working(&server, &["elect", "gone/leader", "--value=a"]);
+    let run_of_job = start_working(&server, &["once", "gone/job", "--every=1h"]);
+    let mut without_server = clean(TENURE, server.home.path());
+    without_server.env("TENURE_URL", &url).args(["lock", "gone/direct", "--ttl=12s"]).args(WORK);
+    let mut without_server = Process::start(&mut without_server);
+    without_server.line();
+    let holder = start_working(&server, &["lock", "gone/lock"]);
+    let mut waiter = start(&server, &["lock", "gone/lock"]);
+    server.await_waiters("gone/lock", 1);
+    let mut released = server.tenure(["lock", "released", "--ttl=12s", "--", "sh", "-c"]);
+    let mut released = Process::start(released.arg("tenure release released; echo works; cat"));
+    released.line();
+
+    postgres.sql(&database, "DELETE FROM tenure.kv WHERE key LIKE 'locks/gone/%'::bytea").unwrap();
+    [leader, run_of_job, without_server, holder].into_iter().for_each(assert_stopped);
+    assert_eq!(waiter.line(), "works");
+    assert!(!released.has_ended(), "a command may release its own lock");
+    assert_eq!(run(&mut server.tenure(["lock", "-n", "gone/lock", "--", "true"])).code, 1);
+}
