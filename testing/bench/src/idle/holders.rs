@@ -1,4 +1,5 @@
-//! Idle holders that send what the HTTP libraries send: keep-alives on one connection, and the session's wait on another.
+//! Idle holders that send what the HTTP libraries send: keep-alives and comparisons on one connection, and the session's
+//! wait on another.
 
 use std::convert::Infallible;
 use std::thread::JoinHandle;
@@ -8,6 +9,7 @@ use futures::TryStreamExt;
 use futures::stream::FuturesUnordered;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::json;
 use tenure::SESSION_TTL_DEFAULT;
 use tenure_bench::http::{Connection, Server, parse};
 use tenure_bench::{BenchError, on_own_thread};
@@ -45,6 +47,18 @@ struct Session {
     id: String,
     session: String,
     cursor: String,
+}
+
+#[derive(Deserialize)]
+struct Grant {
+    token: u64,
+}
+
+#[derive(Deserialize)]
+struct Renewal {
+    /// An earlier version has no comparisons.
+    #[serde(default)]
+    compare: bool,
 }
 
 #[derive(Deserialize)]
@@ -94,15 +108,16 @@ impl Group {
         let turn = self.changing.acquire().await;
         let (mut route, opened_at) = (self.route(), Instant::now());
         let session: Session = route.expect("/v1/sessions", "{}", 201).await?;
-        let acquire = format!("/v1/locks/bench/idle/{}/acquire", session.id);
-        route.post::<IgnoredAny>(&acquire, &session.body()).await?;
+        let acquire = format!("/v1/locks/{}/acquire", session.lock());
+        let body = json!({"session": session.session, "request_id": "seq-0001"});
+        let grant: Grant = route.post(&acquire, &body.to_string()).await?;
         drop((turn, starting));
         let stopped = async {
             drop(self.stop.clone().wait_for(|stop| *stop).await);
             self.changing.acquire().await
         };
         let _turn = tokio::select! {
-            Err(error) = session.keep_alive(&mut route, opened_at) => return Err(error),
+            Err(error) = session.keep_alive(&mut route, opened_at, grant) => return Err(error),
             Err(error) = session.wait(self.route()) => return Err(error),
             turn = stopped => turn,
         };
@@ -123,14 +138,23 @@ impl Session {
         &self,
         route: &mut Route<'_>,
         mut sent_at: Instant,
+        grant: Grant,
     ) -> Result<Infallible, BenchError> {
         let (path, body) = (self.path("keepalive"), self.body());
+        let requests =
+            json!([{"number": 1, "holds": [{"name": self.lock(), "token": grant.token}]}]);
+        let comparison = json!({"session": self.session, "requests": requests, "below": 2});
         loop {
             let valid_until = sent_at + SESSION_TTL_DEFAULT;
             sleep_until(sent_at + INTERVAL).await;
             sent_at = Instant::now();
-            let response = timeout_at(valid_until, route.post::<IgnoredAny>(&path, &body)).await;
-            response.map_err(|_| BenchError::answer(&path, "too late: the lock is lost"))??;
+            let response = timeout_at(valid_until, route.post::<Renewal>(&path, &body)).await;
+            if response
+                .map_err(|_| BenchError::answer(&path, "too late: the lock is lost"))??
+                .compare
+            {
+                route.post::<IgnoredAny>(&self.path("compare"), &comparison.to_string()).await?;
+            }
         }
     }
 
@@ -140,6 +164,10 @@ impl Session {
             let body = format!(r#"{{"session":"{secret}","after":"{after}","hold":{hold}}}"#);
             after = route.post::<Updates>(&self.path("wait"), &body).await?.cursor;
         }
+    }
+
+    fn lock(&self) -> String {
+        format!("bench/idle/{}", self.id)
     }
 
     fn path(&self, verb: &str) -> String {
