@@ -11,7 +11,7 @@ use crate::step::{at, cargo, program_path, read_output, remove_directory, run_co
 pub(super) const SUITE: &str = "testing/compatibility";
 
 /// The last release.
-pub(super) const RELEASE: &str = "082fba21a6cd94c28727041b92d7762c441564b0";
+pub(super) const RELEASE: &str = "a1009fda73b2d9baefb55928a5717e5b04c67127";
 /// The last release with format version 9.
 pub(super) const FORMAT_9_RELEASE: &str = "d57079c4fec183e86dd9b646fe7ef7aa994ab3f3";
 /// The last release with format version 8.
