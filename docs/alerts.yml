@@ -48,6 +48,14 @@ groups:
         labels: { severity: warn }
         annotations:
           summary: "A holder released what it had lost: it may have worked without the lock"
+      - alert: TenureWritesLost
+        # A server that has just started can find the loss before its first scrape, so that the counter never rises.
+        expr: >-
+          increase(tenure_lost_writes_total[1h]) > 0
+          or (tenure_lost_writes_total > 0 and on (job, instance) tenure_uptime_seconds < 3600)
+        labels: { severity: page }
+        annotations:
+          summary: "The storage has lost writes ({{ $labels.kind }}): a lock may have had two holders"
       - alert: TenureSlowDisk
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(tenure_log_sync_seconds_bucket[5m]))) > 0.1
         for: 5m

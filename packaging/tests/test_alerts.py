@@ -186,6 +186,23 @@ def test_release_after_a_loss(servers: Servers) -> None:
     assert_firing(servers, before + record(servers), "TenureReleaseAfterLoss")
 
 
+def test_grant_that_the_storage_lacks(servers: Servers) -> None:
+    server = servers.start_one()
+    before = record(servers)
+    session = server.call("POST", "/v1/sessions", {"ttl": 3600})
+    path = f"/v1/sessions/{session['id']}/compare"
+    comparison = {"session": session["session"], "requests": [{"number": 1, "holds": [{"name": "job", "token": 1}]}]}
+    differences = server.call("POST", path, comparison)["differences"]
+    assert_firing(servers, before + record(servers))
+    assert server.call("POST", path, comparison | {"differences": differences})["lost"] == [1]
+    after = record(servers)
+    assert_firing(servers, after, "TenureWritesLost")
+    uptime = f'tenure_uptime_seconds{{job="tenure",instance="{server.address}",}}'
+    before, after = ([samples | {uptime: 86_400} for samples in scrapes] for scrapes in (before, after))
+    assert_firing(servers, before + after, "TenureWritesLost")
+    assert_firing(servers, after)
+
+
 def test_slow_disk(servers: Servers) -> None:
     server = servers.start_one()
     with server.disk_fault("delay_enter=150ms"):
