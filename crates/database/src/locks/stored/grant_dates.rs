@@ -13,8 +13,6 @@ use tenure_core::{
     WallTime,
 };
 
-use crate::locks::worker::decide::ListenerResults;
-
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct GrantDates(pub(crate) BTreeMap<Token, WallTime>);
 
@@ -33,10 +31,10 @@ impl GrantDates {
     }
 
     /// Corrects the hold times in answers.
-    pub(crate) fn correct(
+    pub(crate) fn correct<'a>(
         &self,
         answers: &mut [Answer],
-        settled: &mut ListenerResults,
+        settled: impl Iterator<Item = &'a mut Settled>,
         now: WallTime,
     ) {
         for answer in answers {
@@ -46,7 +44,7 @@ impl GrantDates {
                 _ => {}
             }
         }
-        for outcome in settled.values_mut() {
+        for outcome in settled {
             if let Settled::Refused(refusal) = outcome {
                 self.correct_refusal(refusal, now);
             }

@@ -144,7 +144,7 @@ pub(crate) fn decide(
         _ => None,
     };
     let queued = answers.iter().filter_map(lease_of_queued).collect();
-    metadata.dates.correct(&mut answers, &mut settled, wall);
+    metadata.dates.correct(&mut answers, settled.values_mut(), wall);
     let state = machine.save();
     metadata.dates.update(&before.state, &state, wall);
     metadata.prune(&state);
