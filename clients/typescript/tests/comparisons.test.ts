@@ -15,7 +15,8 @@ test("pages have 256 locks and the requests that differ, and leave no gap", () =
   const outline = ({ requests, from }: Comparison) => [requests.length, requests[0]?.number, from];
   assert.deepEqual(outline(choosePage(open, 601, [])), [254, 600, 94]);
   assert.deepEqual(outline(choosePage(open, 94, [])), [46, 92, 0]);
-  assert.deepEqual(outline(choosePage(open, 94, [{ number: 598 }, { number: 92 }, { number: 7 }])), [47, 598, 0]);
+  const differences = [598, 92, 7].map((number) => ({ number, state: "waits" }));
+  assert.deepEqual(outline(choosePage(open, 94, differences)), [47, 598, 0]);
   assert.deepEqual(outline(choosePage(open, 513, [])), [256, 512, 0]);
 });
 

@@ -38,7 +38,6 @@ struct MetricsInner {
     rates: Rates,
     feed_lag: FeedLag,
     limit_log: LimitLog,
-    lost_write_log: LimitLog,
 }
 
 /// The labels of a response for `tenure_http_requests_total`. Handlers put them into its extensions.
@@ -65,7 +64,6 @@ impl Metrics {
             rates: Rates::new(Instant::now()),
             feed_lag: FeedLag::default(),
             limit_log: LimitLog::default(),
-            lost_write_log: LimitLog::default(),
         }))
     }
 
@@ -113,11 +111,8 @@ impl Metrics {
 
     /// Counts and logs a write that the storage has lost.
     pub(crate) fn write_lost(&self, lost: LostWrite<'_>) {
-        let kind = lost.kind.as_str();
-        self.0.meters.lost_writes.get_or_create(&[("kind", kind)]).inc();
-        if let Some(times) = self.0.lost_write_log.add(kind, 1, Instant::now()) {
-            lost.log(times);
-        }
+        self.0.meters.lost_writes.get_or_create(&[("kind", lost.kind.as_str())]).inc();
+        lost.log();
     }
 
     /// Counts a repeated request that got the stored response.

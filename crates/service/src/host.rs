@@ -141,12 +141,11 @@ impl LostWriteKind {
 }
 
 impl LostWrite<'_> {
-    /// Logs a warning for `times` lost writes of its kind, of which this is the last.
-    pub fn log(&self, times: u64) {
+    /// Warns the operator.
+    pub fn log(&self) {
         tracing::warn!(
             event = "writes_lost",
             kind = self.kind.as_str(),
-            times,
             lock = self.lock.map(LockName::as_str),
             session = %self.session,
             key = self.key.as_str(),
@@ -162,7 +161,7 @@ pub(crate) struct InProcess;
 impl Host for InProcess {
     fn count(&self, event: CountedEvent<'_>) {
         if let CountedEvent::WriteLost(lost) = event {
-            lost.log(1);
+            lost.log();
         }
     }
 }

@@ -26,7 +26,7 @@ _REASONS = {
     "forked": "it belongs to the process that this one was forked from",
     "held_too_long": "it was held for longer than at_most",
     "closed": "the client was closed",
-    "unknown": "the server does not know it any more",
+    "unknown": "the server does not know it any more (its storage may have lost writes)",
 }
 _TOO_LARGE = {413: "the body of the request is", 414: "the URL is", 431: "the headers are"}
 

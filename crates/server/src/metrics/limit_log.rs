@@ -1,4 +1,4 @@
-//! Decides when a reached limit or a lost write gets a line in the log, so that many of them do not fill it.
+//! Decides when a reached limit gets a line in the log, so that an overload does not fill it.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
