@@ -7,7 +7,7 @@ use tenure_core::{Action, LockName, Token};
 
 use super::belief::Beliefs;
 use super::violation::{Finding, violated};
-use crate::engine::record::LockRecord;
+use crate::engine::record::{HolderRecord, LockRecord};
 
 pub(super) const AGREEMENT: &str = "G14";
 
@@ -21,6 +21,8 @@ pub(super) struct Agreement {
     stored: BTreeMap<String, LockRecord>,
     /// The grants that the storage has lacked at some time after their commit.
     gone: BTreeSet<(String, Token)>,
+    /// The token that each upgraded grant had before. A client that has given up its upgrade still works under it.
+    upgraded_from: BTreeMap<(String, Token), Token>,
     /// The owner of the latest request of each task that waits for its locks.
     acquiring: BTreeMap<String, Option<String>>,
     /// When each present disagreement was first seen.
@@ -44,6 +46,7 @@ impl Agreement {
         now: u64,
     ) -> Finding {
         self.written.insert(version, (name.to_owned(), record.clone()));
+        self.note_upgrades(name, record);
         self.store(name, record.clone());
         let releases = record.changes.iter().filter(|it| it.action == Action::Released);
         match releases.filter_map(|it| it.token).find(|it| beliefs.has(name, it.get(), now)) {
@@ -61,6 +64,22 @@ impl Agreement {
             self.store(&name, left.remove(&name).unwrap_or_default());
         }
         self.since.clear();
+    }
+
+    fn note_upgrades(&mut self, name: &str, record: &LockRecord) {
+        let before = self.stored.get(name).map_or(&[][..], |it| &it.holders);
+        for change in record.changes.iter().filter(|it| it.action == Action::Converted) {
+            let holder = before.iter().find(|it| Some(&it.owner) == change.owner.as_ref());
+            if let Some((holder, token)) = holder.zip(change.token).filter(|it| it.0.token < it.1) {
+                self.upgraded_from.insert((name.to_owned(), token), holder.token);
+            }
+        }
+    }
+
+    /// The tokens under which a client may use a stored grant.
+    fn tokens_of(&self, name: &str, holder: &HolderRecord) -> impl Iterator<Item = u64> {
+        let earlier = self.upgraded_from.get(&(name.to_owned(), holder.token)).copied();
+        earlier.into_iter().chain([holder.token]).map(Token::get)
     }
 
     fn store(&mut self, name: &str, record: LockRecord) {
@@ -124,7 +143,8 @@ impl Agreement {
     fn disagreements(&self, beliefs: &Beliefs, now: u64) -> Vec<String> {
         let mut found = Vec::new();
         for (name, token) in beliefs.all(now) {
-            if !self.stored.get(name).is_some_and(|it| it.has_token(Token::new(token))) {
+            let holders = self.stored.get(name).into_iter().flat_map(|it| &it.holders);
+            if !holders.flat_map(|it| self.tokens_of(name, it)).any(|it| it == token) {
                 found
                     .push(format!("a client works under {token} of `{name}`, which is not stored"));
             }
@@ -137,7 +157,8 @@ impl Agreement {
                 present.insert(holder.owner.as_str());
                 // A client states no belief while it waits for further locks, or for an upgrade.
                 let waits = awaited.contains(holder.owner.as_str()) || record.has_upgrade;
-                if holder.is_in_session && !waits && !beliefs.has(name, holder.token.get(), now) {
+                let is_used = self.tokens_of(name, holder).any(|it| beliefs.has(name, it, now));
+                if holder.is_in_session && !waits && !is_used {
                     found.push(format!("no client uses the grant {} of `{name}`", holder.token));
                 }
             }
