@@ -23,7 +23,7 @@ use super::{Attribution, Machine, Mode};
 use crate::answer::{Ended, Granted, RecalledGrant, Refusal, SessionEnd};
 use crate::change::Settled;
 use crate::command::{Acquire, RequestName};
-use crate::id::{LeaseKey, RequestKey, SessionId, SessionSecret, TicketId, lease_key};
+use crate::id::{LeaseKey, LeaseRecord, RequestKey, SessionId, SessionSecret, TicketId, lease_key};
 use crate::limits;
 use crate::stored::format::FormatVersion;
 use crate::stored::state::{BadSnapshot, Content, decode_record, encode_record};
@@ -351,9 +351,10 @@ impl Machine {
     }
 
     /// The lease of a request or of the grant that an upgrade converts, while it waits and after its grant.
-    pub fn lease_of_waiter(&self, ticket: TicketId) -> Option<LeaseKey> {
+    pub fn lease_of_waiter(&self, ticket: TicketId) -> Option<LeaseRecord> {
         let converted = self.state.upgrades.get(&ticket).map(|upgrade| upgrade.ticket);
-        self.lease_of(converted.or_else(|| self.grant_of(ticket)).unwrap_or(ticket))
+        let id = converted.or_else(|| self.grant_of(ticket)).unwrap_or(ticket);
+        self.state.tickets.get(&id).map(|found| found.lease)
     }
 
     /// Until the next [`Machine::save`], these tickets end without a delay: their requests still wait for other locks.

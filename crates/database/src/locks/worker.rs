@@ -344,7 +344,7 @@ fn granted_sessions(decision: &BatchResult, renewed: &[Option<SessionId>]) -> BT
             Answer::Renewed(_) => *renewed,
             _ => None,
         });
-    let settled = decision.settled.values().filter_map(|settled| match settled {
+    let settled = decision.settled.iter().filter_map(|(_, settled)| match settled {
         Settled::Granted(granted) => granted.session,
         Settled::Refused(_) => None,
     });

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{
-    Acquire, Command, LeaseKey, LockName, Machine, Refusal, Settled, SubmitError, Superseded,
+    Acquire, Command, LeaseRecord, LockName, Machine, Refusal, Settled, SubmitError, Superseded,
     TicketId, WorkClass,
 };
 use tenure_runtime::Moment;
@@ -76,7 +76,7 @@ pub(crate) struct Waiter {
     pub(crate) generation: u64,
     pub(crate) request: Option<Arc<Acquire>>,
     /// See [`Listener::lease`].
-    pub(crate) lease: Option<LeaseKey>,
+    pub(crate) lease: Option<LeaseRecord>,
     /// The end of its wait.
     pub(crate) until: Moment,
     /// How long the client had waited, and when that was reported. The rest of the wait counts from there.
@@ -227,7 +227,7 @@ impl LockEntry {
     pub(crate) fn attach_waiter(
         &self,
         ticket: TicketId,
-        lease: Option<LeaseKey>,
+        lease: Option<LeaseRecord>,
         request: Option<Acquire>,
         until: Moment,
         reported_wait: (Duration, Moment),
@@ -284,7 +284,7 @@ impl LockEntry {
     /// Delivers the results of waiters. They were decided at `at`, `passed` ago.
     pub(crate) fn settle(&self, settled: ListenerResults, at: Moment, passed: Duration) {
         let mut state = self.state.lock();
-        for ((ticket, lease), outcome) in settled {
+        for (Listener { ticket, lease, .. }, outcome) in settled {
             let waiter = match state.waiters.entry(ticket) {
                 Entry::Occupied(waiter) if waiter.get().lease == lease => waiter.remove(),
                 _ => continue,

@@ -59,5 +59,5 @@ fn has_promise(decision: &BatchResult) -> bool {
         _ => false,
     };
     decision.answers.iter().any(is_promise)
-        || decision.settled.values().any(|settled| matches!(settled, Settled::Granted(_)))
+        || decision.settled.iter().any(|(_, settled)| matches!(settled, Settled::Granted(_)))
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
-    Acquire, Answer, Batch, Change, Command, Deadline, Ended, LeaseKey, Life, Machine, Refusal,
+    Acquire, Answer, Batch, Change, Command, Deadline, Ended, LeaseRecord, Life, Machine, Refusal,
     SessionEnd, Settled, TicketId, Time, WallTime, limits,
 };
 use tenure_runtime::Moment;
@@ -21,7 +21,7 @@ use crate::sessions::entry::SessionValidity;
 pub(crate) struct Listener {
     pub(crate) ticket: TicketId,
     /// Identifies the request. A database that has lost writes gives the same ticket to another one.
-    pub(crate) lease: Option<LeaseKey>,
+    pub(crate) lease: Option<LeaseRecord>,
     /// The request; `None`: an upgrade of a held lock.
     pub(crate) asked: Option<Arc<Acquire>>,
     /// Whether its wait is over. Another coordinator may have ended it a moment before.
@@ -67,8 +67,8 @@ impl BatchInput {
     }
 }
 
-/// The results of listeners that no longer wait, by their tickets and leases.
-pub(crate) type ListenerResults = BTreeMap<(TicketId, Option<LeaseKey>), Settled>;
+/// The listeners that no longer wait, with their results.
+pub(crate) type ListenerResults = Vec<(Listener, Settled)>;
 
 /// The result of a batch.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ pub(crate) struct BatchResult {
     /// One for each command.
     pub(crate) answers: Vec<Answer>,
     /// The leases of the requests that were answered as queued.
-    pub(crate) queued: BTreeMap<TicketId, LeaseKey>,
+    pub(crate) queued: BTreeMap<TicketId, LeaseRecord>,
     pub(crate) settled: ListenerResults,
     pub(crate) changes: Vec<Change>,
 }
@@ -144,7 +144,7 @@ pub(crate) fn decide(
         _ => None,
     };
     let queued = answers.iter().filter_map(lease_of_queued).collect();
-    metadata.dates.correct(&mut answers, settled.values_mut(), wall);
+    metadata.dates.correct(&mut answers, settled.iter_mut().map(|(_, outcome)| outcome), wall);
     let state = machine.save();
     metadata.dates.update(&before.state, &state, wall);
     metadata.prune(&state);
@@ -214,7 +214,7 @@ fn settle(
     listeners: &[Listener],
     results: &[(TicketId, Settled)],
 ) -> ListenerResults {
-    let mut settled = BTreeMap::new();
+    let mut settled = Vec::new();
     for listener in listeners {
         let ticket = listener.ticket;
         let is_stored = machine.lease_of_waiter(ticket) == listener.lease;
@@ -225,7 +225,7 @@ fn settle(
             Some(granted) => Settled::Granted(Box::new(granted)),
             None => refusal_for(machine, listener, results),
         };
-        settled.insert((ticket, listener.lease), outcome);
+        settled.push((listener.clone(), outcome));
     }
     settled
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::{Acquire, Answer, Command, LeaseKey, Refusal, SubmitError, TicketId};
+use tenure_core::{Acquire, Answer, Command, LeaseRecord, Refusal, SubmitError, TicketId};
 use tenure_runtime::Moment;
 
 use crate::context::GRACE_EXTENSION_INTERVAL;
@@ -73,7 +73,7 @@ impl Locks {
         entry: &LockEntry,
         command: &Command,
         answer: Answer,
-        leases: &BTreeMap<TicketId, LeaseKey>,
+        leases: &BTreeMap<TicketId, LeaseRecord>,
         at: Moment,
     ) -> Reply {
         match answer {

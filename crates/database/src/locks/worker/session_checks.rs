@@ -47,7 +47,7 @@ pub(super) fn lacks_sessions(
         Settled::Refused(_) => lacks_any,
     };
     decision.answers.iter().any(is_in_answer)
-        || decision.settled.values().any(is_in_outcome)
+        || decision.settled.iter().any(|(_, outcome)| is_in_outcome(outcome))
         || decision.changes.iter().any(|it| matches!(it, Change::Lock(it) if lacks(it.session)))
 }
 
