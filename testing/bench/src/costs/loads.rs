@@ -131,12 +131,12 @@ async fn compare_rates(meter: &Meter<'_>) -> Result<(), BenchError> {
     Ok(())
 }
 
-/// One interval has one keep-alive of each session.
+/// Two intervals have two keep-alives and comparisons of each session, and one read of its lock.
 async fn measure_sessions(meter: &Meter<'_>) -> Result<(), BenchError> {
     let sessions = meter.options.scale(MANY);
     let holders = Holders::start(&meter.tenure.server, sessions as usize).await;
     let wait = async {
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(INTERVAL * 2).await;
         Ok(())
     };
     let usage = meter.measure(1, wait).await;
