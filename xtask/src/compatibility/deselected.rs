@@ -5,7 +5,7 @@
 pub(super) const REFUSED_PREFIX: &str = r#"/TENURE_URL.*?prefix=.*, \("?prefix="\|\/prefix\/\)/d"#;
 
 /// A script for `sed`. A Rust test counts the connections of 50 acquires, which share one call unless they may not wait.
-pub(super) const UNSHARED_ACQUIRES: &str = r#"/one.lock.*"b\/{lock}"/s/acquire/try_acquire/"#;
+pub(super) const UNSHARED_ACQUIRES: &str = r#"/one.lock.*"b\/{lock}"/s/\.acquire/.try_acquire/"#;
 
 /// Python tests of the early build that do not apply, each with the reason.
 pub(super) const EARLY_PYTHON_TESTS: &[(&str, &str)] = &[
