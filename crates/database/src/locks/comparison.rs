@@ -47,7 +47,23 @@ impl Locks {
             {
                 Agreement::Released
             }
+            // An attempt to acquire several locks can leave a part behind after another attempt was refused.
+            (Agreement::Unexplained, StatedState::Closed) if self.is_one_of_several(stated) => {
+                Agreement::Ended
+            }
             (agreement, _) => agreement,
+        })
+    }
+
+    /// Whether the stored request is for several locks.
+    fn is_one_of_several(&self, stated: &Statement) -> bool {
+        let Some(entry) = self.known_entry(&stated.name) else { return false };
+        let summary = &entry.state.lock().summary;
+        summary.state.tickets().iter().any(|ticket| {
+            let locks = summary.metadata.lease_locks().get(&ticket.lease());
+            ticket.session() == Some(stated.session)
+                && ticket.request_number() == Some(stated.number)
+                && locks.is_some_and(|locks| locks.len() > 1)
         })
     }
 

@@ -1,6 +1,7 @@
 //! Tells the server which requests of a session are open, so that it finds writes that its storage has lost.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tenure_api::{CompareRequest, Comparison, Difference, HeldGrant, OpenRequest};
 use tenure_core::SessionHandle;
@@ -16,15 +17,16 @@ use crate::internal::{Client, Failure};
 const PAGE_LOCKS: usize = 256;
 
 /// Sends a comparison after each keep-alive that asks for one. Never returns.
-pub(super) async fn run(client: &Client, session: &SessionState) {
+pub(super) async fn run(client: &Client, session: &Arc<SessionState>) {
     let mut below = 0;
     let mut differences = Vec::new();
     loop {
         session.comparison_due.notified().await;
-        if !session.is_valid() {
+        let numbers = session.requests.numbers();
+        // A client that is about to end the session drops its requests without a cancellation.
+        if !session.is_valid() || client.is_ending(session) {
             continue;
         }
-        let numbers = session.requests.numbers();
         let mut body = page(&numbers, &details(client, session), below, &differences);
         below = body.from;
         body.from = body.from.max(numbers.complete_from);
