@@ -38,7 +38,7 @@ pub struct Plan {
     pub clocks_apart: u64,
     /// Whether the database may return stale reads, as some databases do.
     pub stale_reads: bool,
-    /// Whether the database loses its last writes in failovers, and single records. Then only G2 and G14 are checked.
+    /// Whether the database loses its last writes in failovers, or single records. Then only G2 and G14 are checked.
     pub lost_writes: bool,
     /// Whether many clients share few connections to a slow database, so that their requests form batches.
     pub crowded: bool,
@@ -115,7 +115,10 @@ pub(super) struct Drawn {
     pub(super) outages: Option<Duration>,
     /// The same for lost writes of the database.
     pub(super) lost_writes: Option<Duration>,
-    /// The same for silences of servers.
+    /// Whether a lost write can be a deleted record. With other faults, a server that has missed the record's creation
+    /// could then repeat a token.
+    pub(super) deletes_records: bool,
+    /// The longest time between two silences of servers.
     pub(super) silences: Option<Duration>,
     /// The same for actions of an operator.
     pub(super) operators: Option<Duration>,
@@ -212,6 +215,7 @@ impl Plan {
             balancer: is_balanced.then(|| rng.span(Duration::from_millis(500), seconds(2))),
             silences: if has_tables { None } else { every(rng, [0, 0, 30]) },
             lost_writes: self.lost_writes.then_some(seconds(if has_faults { 10 } else { 25 })),
+            deletes_records: !has_faults,
             crashes: every(rng, [0, 15, 40]),
             client_crashes: every(rng, [0, 0, 20]),
             outages: every(rng, if self.nodes.is_some() { [0, 8, 25] } else { [0, 0, 40] }),

@@ -26,7 +26,7 @@ pub(super) fn repeat(state: &RunState, drawn: Drawn, longest: Duration) {
             if !*faults_enabled.lock() {
                 return;
             }
-            if world.with_rng(|rng| rng.chance(500)) {
+            if !drawn.deletes_records || world.with_rng(|rng| rng.chance(500)) {
                 world.count("failovers");
                 store.fail_over(world.with_rng(|rng| rng.span(Duration::ZERO, REPLICA_LAG_MAX)));
             } else {
