@@ -101,9 +101,18 @@ impl Checker {
 
     /// A comparison has stopped the work under a grant.
     pub(crate) fn stopped_by_comparison(&self, tokens: &BTreeMap<LockName, Token>) {
-        self.check(|state, _| match state.loses_writes {
-            true => state.agreement.stopped(tokens),
-            false => violated(AGREEMENT, format!("nothing was lost, but {tokens:?} is unknown")),
+        self.check(|state, _| {
+            if state.loses_writes {
+                return state.agreement.stopped(tokens);
+            }
+            // A client that has missed the news of a break learns of it in this way.
+            let is_held = |(name, token): (&LockName, &Token)| {
+                state.locks.get(name.as_str()).is_some_and(|record| record.has_token(*token))
+            };
+            match tokens.iter().all(is_held) {
+                true => violated(AGREEMENT, format!("{tokens:?} is reported lost, but is stored")),
+                false => Ok(()),
+            }
         });
     }
 

@@ -79,10 +79,12 @@ impl Machine {
             {
                 Agreement::Same
             }
-            (StatedState::Holds(token) | StatedState::Upgrades(token), None)
-                if self.knows_number(stated) =>
-            {
+            (StatedState::Holds(token), None) if self.knows_number(stated) => {
                 self.end_of_grant(&stated.name, token)
+            }
+            // The history has an upgraded grant under its new token, which the client does not know.
+            (StatedState::Upgrades(token), None) if self.knows_number(stated) => {
+                self.end_of_grant(&stated.name, token).min(Agreement::Ended)
             }
             _ => Agreement::Unexplained,
         }
