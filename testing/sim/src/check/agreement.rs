@@ -48,7 +48,12 @@ impl Agreement {
         self.written.insert(version, (name.to_owned(), record.clone()));
         self.note_upgrades(name, record);
         self.store(name, record.clone());
-        let releases = record.changes.iter().filter(|it| it.action == Action::Released);
+        // A grant of several locks that has gone back to waiting for one of them is lost, and the server undoes it.
+        let waiters = Vec::from_iter(self.stored.values().flat_map(|it| &it.queue));
+        let releases = record.changes.iter().filter(|change| {
+            change.action == Action::Released
+                && !waiters.iter().any(|it| Some(&it.owner) == change.owner.as_ref())
+        });
         match releases.filter_map(|it| it.token).find(|it| beliefs.has(name, it.get(), now)) {
             Some(token) => violated(AGREEMENT, format!("{token} of `{name}` was freed in use")),
             None => Ok(()),
