@@ -24,6 +24,9 @@ jobs:
       - name: Check that the tag has the version of Cargo.toml
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
       - run: cargo xtask release
+        env:
+          DEBFULLNAME: ${{ vars.DEBFULLNAME }}
+          DEBEMAIL: ${{ vars.DEBEMAIL }}
       - run: mv "target/packaging/tenure-${GITHUB_REF_NAME#v}" target/files
       - uses: actions/upload-artifact@v4
         with:
