@@ -31,7 +31,7 @@ jobs:
       - uses: Swatinem/rust-cache@v2
         with:
           cache-on-failure: true
-      - uses: actions/cache@v4
+      - uses: actions/cache@v5
         with:
           # Maven ignores the variable HOME, which the runner changes in a container.
           path: |
@@ -45,7 +45,7 @@ jobs:
           restore-keys: packages-
       - run: .ci/run
       - if: failure()
-        uses: actions/upload-artifact@v4
+        uses: actions/upload-artifact@v6
         with:
           name: logs
           path: target/logs

@@ -28,7 +28,7 @@ jobs:
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}
           DEBEMAIL: ${{ vars.DEBEMAIL }}
       - run: mv "target/packaging/tenure-${GITHUB_REF_NAME#v}" target/files
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v6
         with:
           name: files
           path: target/files
@@ -41,7 +41,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@v5
+      - uses: actions/download-artifact@v7
         with:
           name: files
       - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "Tenure ${GITHUB_REF_NAME#v}" --notes "" ./*
