@@ -68,12 +68,12 @@ groups:
         for: 2m
         labels: { severity: warn }
         annotations:
-          summary: "A session was kept alive {{ $value | humanizeDuration }} before its end: the database is too slow"
+          summary: "A session was kept alive {{ $value | humanizeDuration }} before its end: its TTL is short, or the database is slow"
       - alert: TenureDiskErrors
         expr: increase(tenure_log_errors_total[5m]) > 0
         labels: { severity: page }
         annotations:
-          summary: "The disk refused {{ $labels.op }}: nothing unsynced is acknowledged, requests get 503"
+          summary: "The disk refused {{ $labels.op }}: nothing unsynced is acknowledged, and requests may get 503"
       - alert: TenureDiskFull
         # A tenth of the disk, if you know its size; a gigabyte is some months of a busy server.
         expr: tenure_disk_free_bytes < 1073741824
