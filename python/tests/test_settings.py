@@ -2,6 +2,7 @@
 
 import re
 import sys
+import traceback
 from collections.abc import Callable
 from pathlib import Path
 
@@ -264,6 +265,40 @@ def test_password_is_not_shown(url: str) -> None:
         _url.parse(url)
     assert "secret" not in str(caught.value)
     assert "secret" not in repr(_url.parse("postgres://me:secret@a/b"))
+
+
+@pytest.mark.parametrize(
+    ("setting", "value", "why"),
+    [
+        ("TENURE_API_KEY_FILE", "hunter2", "TENURE_API_KEY_FILE.*does not exist"),
+        ("TENURE_API_KEY_FILE", "/hunter2", "TENURE_API_KEY_FILE.*does not exist"),
+        ("TENURE_CA", "postgres://me:hunter2@a/b", "TENURE_CA.*does not exist"),
+        ("TENURE_CERT", "hunter2" * 50, "TENURE_CERT.*too long"),
+        ("TENURE_KEY", "-----BEGIN\nhunter2/a\n-----END", "TENURE_KEY.*does not exist"),
+        ("api_key_file", "hunter2", "api_key_file in .*client.toml.*does not exist"),
+        ("key", "hunter2", "key in .*client.toml.*does not exist"),
+        ("TENURE_CONNECT_TIMEOUT", "hunter2", "TENURE_CONNECT_TIMEOUT"),
+        ("TENURE_URL", "hunter2", "TENURE_URL.*must begin with"),
+        ("TENURE_URL", "hunter2@a:7420", "neither a server"),
+        ("TENURE_URL", "a:7420/?key=hunter2", "did you mean"),
+        ("TENURE_URL", "http://a,hunter2", "each server"),
+        ("TENURE_URL", "http://a#hunter2", "a #"),
+        ("TENURE_URL", "http://me:hunter2/b@a", "port"),
+        ("TENURE_URL", "http://me:[hunter2]@a", "port"),
+        ("TENURE_URL", "sqlite://:hunter2@/a", "one slash"),
+    ],
+)
+def test_misplaced_secret_is_not_shown(
+    file: Path, proxy: Proxy, monkeypatch: pytest.MonkeyPatch, setting: str, value: str, why: str
+) -> None:
+    monkeypatch.setenv("TENURE_URL", proxy.url.replace("http:", "https:"))
+    if setting.isupper():
+        monkeypatch.setenv(setting, value)
+    else:
+        file.write_text(f'{setting} = "{value}"')
+    with pytest.raises(tenure.SettingsError, match=why) as caught:
+        tenure.Tenure().lock("a").acquire()
+    assert "hunter2" not in "".join(traceback.format_exception(caught.value)) + str(caught.value.__context__)
 
 
 def test_ipv6_unix_sockets_and_prefixes_work(start: Start, tmp_path: Path) -> None:

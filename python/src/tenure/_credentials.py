@@ -103,16 +103,16 @@ def _missing(old: Settings, new: Settings) -> str | None:
 
 
 def _digests(settings: Settings) -> list[bytes]:
-    files = {"TENURE_CA": settings.ca, "TENURE_CERT": settings.cert, "TENURE_KEY": settings.key}
-    return [_digest(path, variable) if path else b"" for variable, path in files.items()]
+    files = {"ca": settings.ca, "cert": settings.cert, "key": settings.key}
+    return [_digest(path, settings.labels[name]) if path else b"" for name, path in files.items()]
 
 
-def _digest(path: Path, variable: str) -> bytes:
+def _digest(path: Path, label: str) -> bytes:
     try:
         return hashlib.sha256(path.read_bytes()).digest()
     except OSError as error:
         raise_if_from_handler(error)
-        raise unreadable(f"{path} ({variable})", error) from None
+        raise unreadable(label, error) from None
 
 
 def _context(settings: Settings) -> ssl.SSLContext:

@@ -17,7 +17,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from tenure import _paths
-from tenure._arguments import parse_duration, shown
+from tenure._arguments import parse_duration
 from tenure._signals import raise_if_from_handler
 from tenure.errors import TenureError
 
@@ -29,6 +29,8 @@ else:
 DEFAULT_URL = "http://127.0.0.1:7420"
 DEFAULT_DATA = "./tenure-data"
 KEY_FILE = "api-key"
+
+_TLS_VARIABLES = {"ca": "TENURE_CA", "cert": "TENURE_CERT", "key": "TENURE_KEY"}
 
 # The settings of `client.toml` and their types.
 _IN_FILE: dict[str, type | tuple[type, ...]] = {
@@ -54,14 +56,16 @@ class Settings:
 
     url: str | None = field(default=None, repr=False)
     api_key: str | None = field(default=None, repr=False)
-    ca: Path | None = None
-    cert: Path | None = None
-    key: Path | None = None
+    ca: Path | None = field(default=None, repr=False)
+    cert: Path | None = field(default=None, repr=False)
+    key: Path | None = field(default=None, repr=False)
     connect_timeout: float | None = None
     proxy: str | None = field(default=None, repr=False)
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
     forbidden: tuple[Path, ...] = ()
     """Files that were skipped for lack of permission. They may not exist."""
+    labels: Mapping[str, str] = field(default_factory=dict)
+    """What a message calls the files of `ca`, `cert` and `key` if they cannot be read."""
 
     def forbidden_hint(self) -> str:
         """The end of a message about a missing setting. Empty if no file was skipped."""
@@ -75,7 +79,8 @@ class Settings:
     def completed_by(self, other: "Settings") -> "Settings":
         """These settings, and those of `other` where these have none."""
         missing = {one.name: getattr(other, one.name) for one in fields(self) if getattr(self, one.name) is None}
-        return replace(self, **missing, headers={**other.headers, **self.headers})
+        labels = {**other.labels, **self.labels}
+        return replace(self, **missing, headers={**other.headers, **self.headers}, labels=labels)
 
 
 def find(given: Settings, environment: Mapping[str, str] = os.environ, system: Path = Path("/")) -> Settings:
@@ -108,7 +113,8 @@ def this_process() -> str:
 
 
 def unreadable(file: str, error: OSError) -> SettingsError:
-    """The error for a file that cannot be read."""
+    """The error for a file that cannot be read. Removes the path from `error`, which stays its context."""
+    error.filename = None
     if isinstance(error, PermissionError):
         return SettingsError(f"{this_process()} must be allowed to read {file}: {error.strerror}")
     why = "it does not exist" if isinstance(error, FileNotFoundError) else error.strerror
@@ -119,7 +125,7 @@ def seconds(text: str | float, name: str) -> float:
     """A duration such as `10`, `0.5`, `500ms` or `1h30m`."""
     number = text if isinstance(text, float) else parse_duration(str(text))
     if number is None or not 0 <= number < math.inf:
-        raise SettingsError(f"{name} is not a duration such as 10, 0.5, 500ms or 1h30m: it is {shown(text)}")
+        raise SettingsError(f"{name} is not a duration such as 10, 0.5, 500ms or 1h30m")
     return number
 
 
@@ -155,7 +161,7 @@ def _from_variables(variables: Mapping[str, str]) -> Settings:
     if text := variables.get("TENURE_API_KEY"):
         api_key = key_in(text, "the variable TENURE_API_KEY")
     elif key_file := path("TENURE_API_KEY_FILE"):
-        api_key = key_in(_read(key_file), str(key_file))
+        api_key = _read_key(key_file, _label(variables["TENURE_API_KEY_FILE"], "TENURE_API_KEY_FILE"))
     timeout = variables.get("TENURE_CONNECT_TIMEOUT")
     return Settings(
         url=variables.get("TENURE_URL"),
@@ -166,7 +172,15 @@ def _from_variables(variables: Mapping[str, str]) -> Settings:
         connect_timeout=None if timeout is None else seconds(timeout, "the variable TENURE_CONNECT_TIMEOUT"),
         proxy=variables.get("TENURE_PROXY"),
         headers=_headers(variables.get("TENURE_HEADERS", "")),
+        labels={name: _label(variables[one], one) for name, one in _TLS_VARIABLES.items() if one in variables},
     )
+
+
+def _label(written: str, setting: str) -> str:
+    """A file for messages. Its setting can have a secret by mistake, so only what is plainly a path is shown."""
+    directory = Path(written).parent
+    is_path = bool(directory.name) and os.path.isdir(directory)
+    return f"{written} ({setting})" if is_path else f"the file that {setting} names"
 
 
 def _headers(text: str) -> dict[str, str]:
@@ -222,7 +236,7 @@ def _from_file(path: Path, text: str, needs_key: bool) -> Settings:
     if "api_key" in content:
         api_key = key_in(str(content["api_key"]), f"{path}: api_key")
     elif needs_key and (key_file := beside("api_key_file")):
-        api_key = key_in(_read(key_file), str(key_file))
+        api_key = _read_key(key_file, _label(content["api_key_file"], f"api_key_file in {path}"))
     timeout = content.get("connect_timeout")
     return Settings(
         url=content.get("url"),
@@ -233,6 +247,7 @@ def _from_file(path: Path, text: str, needs_key: bool) -> Settings:
         connect_timeout=None if timeout is None else seconds(timeout, f"{path}: connect_timeout"),
         proxy=content.get("proxy"),
         headers=_checked(content.get("headers", {}), str(path)),
+        labels={name: _label(content[name], f"{name} in {path}") for name in _TLS_VARIABLES if name in content},
     )
 
 
@@ -243,11 +258,13 @@ def _url_beside(path: Path, url: str) -> str:
         raise SettingsError(f"{path}: url: {error}") from None
 
 
-def _read(path: Path) -> str:
-    return _read_optional(path, lambda *_: False, []) or ""
+def _read_key(path: Path, label: str) -> str:
+    return key_in(_read_optional(path, lambda *_: False, [], label) or "", str(path))
 
 
-def _read_optional(path: Path, is_ignored: Callable[[Path, OSError], bool], forbidden: list[Path]) -> str | None:
+def _read_optional(
+    path: Path, is_ignored: Callable[[Path, OSError], bool], forbidden: list[Path], label: str | None = None
+) -> str | None:
     """`None` after an error that is ignored. If that was a lack of permission, the path is added to `forbidden`."""
     try:
         # Editors of Windows put a byte order mark before a text.
@@ -257,7 +274,7 @@ def _read_optional(path: Path, is_ignored: Callable[[Path, OSError], bool], forb
         if isinstance(error, UnicodeDecodeError):
             raise SettingsError(f"cannot read {path}: it is not UTF-8") from None
         if not is_ignored(path, error):
-            raise unreadable(str(path), error) from None
+            raise unreadable(label or str(path), error) from None
         if isinstance(error, PermissionError):
             forbidden.append(path)
         return None

@@ -87,24 +87,25 @@ def parse(url: str) -> Target:
     scheme = scheme.lower()
     if all(re.fullmatch(r"\s*([\w.-]+|\[[\w:]+\]):\d+(/\S*)?", one, re.ASCII) for one in url.split(",")):
         meant = ",".join(f"http://{one.strip()}" for one in url.split(","))
-        raise _wrong(url, f"did you mean `{meant}`?")
+        raise _wrong(f"did you mean `{redacted(meant)}`?")
     if not colon or "=" in scheme:
-        raise _wrong(url, "it must begin with http:, https:, unix: or a database such as postgres:")
+        raise _wrong("it must begin with http:, https:, unix: or a database such as postgres:")
     if scheme in ("http", "https", "unix"):
         return _servers(url)
     if scheme in _OF_PROGRAM or re.fullmatch(_ALIASES, scheme):
         rest, _, query = url.strip()[len(scheme) + 1 :].partition("?")
         if scheme == "file" and not rest.removeprefix("//"):
-            raise _wrong(url, "the directory is missing: add it, as in file:./locks")
+            raise _wrong("the directory is missing: add it, as in file:./locks")
         if scheme == "memory" and rest:
-            raise _wrong(url, "only ?prefix= can follow memory:")
+            raise _wrong("only ?prefix= can follow memory:")
         if scheme == "sqlite" and rest.startswith("//") and (path := rest.strip("/")):
             # SQLAlchemy reads three slashes as a relative path, and others as an absolute one.
-            raise _wrong(url, f"write `sqlite:/{path}`, with one slash, or `sqlite:{path}` for a relative path")
-        others, prefix = _split_query(url, query, is_strict=scheme in ("file", "memory"))
+            path = "PATH" if "@" in path else path
+            raise _wrong(f"write `sqlite:/{path}`, with one slash, or `sqlite:{path}` for a relative path")
+        others, prefix = _split_query(query, is_strict=scheme in ("file", "memory"))
         return Target(prefix=prefix, database=f"{scheme}:{rest}" + ("?" + "&".join(others) if others else ""))
     known = ", ".join(("http", "https", "unix", *_OF_PROGRAM))
-    raise _wrong(url, f"`{scheme}:` is neither a server nor a database that Tenure knows: use one of {known}")
+    raise _wrong(f"its scheme is neither a server nor a database that Tenure knows: use one of {known}")
 
 
 def parse_proxy(url: str) -> Proxy:
@@ -132,50 +133,52 @@ def _servers(url: str) -> Target:
     servers, prefixes = [], set()
     for one in url.split(","):
         base, _, query = one.strip().partition("?")
-        servers.append(_server(url, base.rstrip("/")))
-        prefix = _split_query(url, query, is_strict=True)[1]
+        servers.append(_server(base.rstrip("/")))
+        prefix = _split_query(query, is_strict=True)[1]
         prefixes.update([prefix] if prefix else [])
     if len(servers) > SERVERS_MAX:
-        raise _wrong(url, f"it must have at most {SERVERS_MAX} servers, and has {len(servers)}")
+        raise _wrong(f"it must have at most {SERVERS_MAX} servers, and has {len(servers)}")
     if len(prefixes) > 1:
-        raise _wrong(url, "all servers must have the same prefix")
+        raise _wrong("all servers must have the same prefix")
     return Target(tuple(servers), prefix="".join(prefixes))
 
 
-def _server(url: str, base: str) -> Server:
+def _server(base: str) -> Server:
     if base.lower().startswith("unix:"):
         path = base[5:].removeprefix("//")
         if not path:
-            raise _wrong(url, "the path of the socket is missing")
+            raise _wrong("the path of the socket is missing")
         if not hasattr(socket, "AF_UNIX"):
             raise SettingsError(f"`{base}` needs Unix sockets, which Python lacks on Windows: use http:// or https://")
         return Server(base, host="localhost", socket=path)
     authority = base.partition("://")[2].partition("/")[0]
     if authority.count(":") > 1 and "[" not in authority and "@" not in authority:
-        raise _wrong(url, "an IPv6 address needs brackets, as in http://[::1]:7420")
+        raise _wrong("an IPv6 address needs brackets, as in http://[::1]:7420")
     # `urlsplit` removes some of these, and would cut the rest off.
     if not base.isprintable() or " " in base or "#" in base:
-        raise _wrong(url, "it must not contain a blank, a control character or a #")
+        raise _wrong("it must not contain a blank, a control character or a #")
     if not base.isascii():
-        raise _wrong(url, "it must be ASCII: percent-encode the path, and write the host as xn--…")
+        raise _wrong("it must be ASCII: percent-encode the path, and write the host as xn--…")
     try:
         parts = urlsplit(base)
         port = parts.port
     except ValueError as error:
-        raise _wrong(url, str(error)) from None
+        # It quotes the port, which can be the start of a password.
+        error.args = ()
+        raise _wrong("the host or the port is invalid: write them as in http://host:7420") from None
     if parts.scheme not in ("http", "https"):
-        raise _wrong(url, "each server must begin with http:// or https://")
+        raise _wrong("each server must begin with http:// or https://")
     if "@" in parts.netloc:
-        raise _wrong(url, "it must not contain a key, which would be logged: use api_key or TENURE_API_KEY")
+        raise _wrong("it must not contain a key, which would be logged: use api_key or TENURE_API_KEY")
     if not parts.hostname:
-        raise _wrong(url, "the host is missing")
+        raise _wrong("the host is missing")
     if not _is_host(parts.hostname):
-        raise _wrong(url, "each part of the host must have 1 to 63 characters")
+        raise _wrong("each part of the host must have 1 to 63 characters")
     is_encrypted = parts.scheme == "https"
-    return Server(base, parts.hostname, port or (443 if is_encrypted else 80), is_encrypted, parts.path)
+    return Server(redacted(base), parts.hostname, port or (443 if is_encrypted else 80), is_encrypted, parts.path)
 
 
-def _split_query(url: str, query: str, is_strict: bool) -> tuple[list[str], str]:
+def _split_query(query: str, is_strict: bool) -> tuple[list[str], str]:
     """The parameters for the driver of a database, and the prefix."""
     others, prefixes = [], []
     for part in filter(None, query.split("&")):
@@ -186,22 +189,22 @@ def _split_query(url: str, query: str, is_strict: bool) -> tuple[list[str], str]
         try:
             prefixes.append(unquote_to_bytes(value).decode())
         except UnicodeDecodeError:
-            raise _wrong(url, "the prefix is wrongly percent-encoded: it must decode to UTF-8") from None
+            raise _wrong("the prefix is wrongly percent-encoded: it must decode to UTF-8") from None
     if others and is_strict:
-        raise _wrong(url, "it has an unknown parameter after the ?; the only parameter is prefix")
+        raise _wrong("it has an unknown parameter after the ?; the only parameter is prefix")
     if len(prefixes) > 1:
-        raise _wrong(url, "prefix is given twice")
+        raise _wrong("prefix is given twice")
     return others, "".join(prefixes)
 
 
-def _wrong(url: str, why: str) -> SettingsError:
-    return SettingsError(f"`{redacted(url)}` is not a URL of Tenure: {why}")
+def _wrong(why: str) -> SettingsError:
+    """Without the text, which can be a secret."""
+    return SettingsError(f"the setting url (TENURE_URL) is not a URL of Tenure: {why}")
 
 
 def redacted(url: str) -> str:
-    """The URL for messages. Only its scheme if it may contain a password."""
+    """A URL with a known scheme for messages. Only its scheme if it may contain a password."""
     base, _, query = url.partition("?")
     if "@" in url or "=" in base or any(not part.startswith("prefix=") for part in filter(None, query.split("&"))):
-        scheme, colon, _ = url.partition(":")
-        return f"{scheme}:…" if colon and "=" not in scheme else "…"
+        return f"{url.partition(':')[0]}:…"
     return url
