@@ -76,9 +76,10 @@ export function readTls(options: ConnectionOptions, files: TlsFiles): Connection
   try {
     if (tls.cert || tls.pfx) createSecureContext({ ...tls, ca: [] });
   } catch (cause) {
-    throw new TypeError(`the client certificate or key in tls (TENURE_CERT, TENURE_KEY) is invalid: ${cause}`, {
-      cause,
-    });
+    // After this word, Node quotes a value of the wrong type, such as a passphrase that is a number.
+    const [why, value] = `${cause}`.split(" Received ");
+    const message = `the client certificate or key in tls (TENURE_CERT, TENURE_KEY) is invalid: ${why}`;
+    throw new TypeError(message, value ? {} : { cause });
   }
   return tls;
 }

@@ -125,7 +125,8 @@ export class Servers {
     this.outage = cause;
     this.disconnect();
     this.#credentials.reloadTls();
-    const urls = this.#access.addresses.map(({ url }) => url);
+    // The rest of a mistyped URL can contain a secret.
+    const urls = this.#access.addresses.map(({ url }) => new URL(url).origin);
     if (moves === this.#movesAtReply + urls.length) {
       this.#warnOfOutage(`requests to ${urls.join(", ")} fail, and the client keeps trying: ${cause.message}`);
     }

@@ -162,9 +162,11 @@ function parsePrefix(query: string): string {
 function parseUrl(text: string): URL {
   demand(URL.canParse(text), "url (TENURE_URL) must be a URL such as http://host:7420, or several separated by commas");
   const url = new URL(text);
+  // Without a slash after the colon, the text before it can be a key.
+  const scheme = url.href.startsWith(`${url.protocol}/`) ? url.protocol : "anything else";
   demand(
     /^https?:$/.test(url.protocol),
-    `url (TENURE_URL) must begin with http:// or https://; ${url.protocol} is not supported`,
+    `url (TENURE_URL) must begin with http:// or https://; ${scheme} is not supported`,
   );
   demand(
     !url.username && !url.password,
@@ -175,7 +177,7 @@ function parseUrl(text: string): URL {
 
 function parseConnectTimeout(text: string): number {
   const timeoutMs = parseMs(text);
-  demandValue(isAtLeast(timeoutMs, 0), "TENURE_CONNECT_TIMEOUT must be a duration such as 30s or 500ms", text);
+  demand(isAtLeast(timeoutMs, 0), "TENURE_CONNECT_TIMEOUT must be a duration such as 30s or 500ms");
   return timeoutMs;
 }
 

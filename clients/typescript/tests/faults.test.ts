@@ -156,9 +156,11 @@ test("logger that fails harms no lock", async (t) => {
 });
 
 test("acquire is unavailable if no server has executed it", async (t) => {
-  const refused = server.client(t, { url: await refusingUrl(t, server), connectTimeout: 300 });
+  const refused = server.client(t, { url: `${await refusingUrl(t, server)}#hunter2`, connectTimeout: 300 });
   // An attempt that is in flight at the limit rightly gives another error, so the calls are repeated.
   await eventually(async () => /^UnavailableError: .*ECONNREFUSED/.test(await failureOf(refused.tryLock("none"))));
+  await eventually(() => refused.warnings.length > 0);
+  assert.doesNotMatch(refused.warnings.join(), /hunter2/);
   const { proxy, locks } = await behindProxy(t, { sessionTtl: 600_000, connectTimeout: 2000 });
   proxy.faults.acquire = reject;
   await eventually(async () => /^UnavailableError: .*no leader/.test(await failureOf(locks.tryLock("none"))));

@@ -55,7 +55,7 @@ test("key comes from the option, the variable, the file, or a local server", () 
 test("wrong setting is named, without its secret", () => {
   writeFileSync(file("empty"), "\n");
   const TENURE_URL = "https://a.invalid";
-  const cases: [NodeJS.ProcessEnv, RegExp][] = [
+  const cases: [NodeJS.ProcessEnv, RegExp, ClientOptions?][] = [
     [{ TENURE_URL: "postgres://user:hunter2@a.invalid/db" }, /postgres: is not supported/],
     [{ TENURE_URL: "unix:/tenure.sock" }, /unix: is not supported/],
     [{ TENURE_URL: "http://a.invalid?key=hunter2" }, /only parameter/],
@@ -71,14 +71,18 @@ test("wrong setting is named, without its secret", () => {
     [{ TENURE_API_KEY_FILE: file("empty") }, /empty/],
     [{ TENURE_HEADERS: "hunter2" }, /TENURE_HEADERS/],
     [{ TENURE_HEADERS: "Authorization: hunter2" }, /sets Authorization/],
-    [{ TENURE_CONNECT_TIMEOUT: "soon" }, /TENURE_CONNECT_TIMEOUT/],
+    [{ TENURE_CONNECT_TIMEOUT: "hunter2" }, /TENURE_CONNECT_TIMEOUT/],
+    [{ TENURE_URL: "hunter2" }, /TENURE_URL/],
+    [{ TENURE_URL: "hunter2:x@a.invalid" }, /must begin with/],
+    [{ TENURE_URL, TENURE_KEY: "hunter2".repeat(50) }, /TENURE_KEY.*ENAMETOOLONG/],
+    [{ TENURE_URL }, /invalid.*must be of type/, { tls: { cert: 20_250_102 as never, key: "a" } }],
     [{ TENURE_URL, TENURE_CA: file("empty") }, /TENURE_CA/],
     [{ TENURE_URL, TENURE_CERT: file("empty") }, /together/],
     [{ TENURE_URL, TENURE_CERT: file("empty"), TENURE_KEY: file("empty") }, /TENURE_CERT.*invalid/],
   ];
-  for (const [variables, message] of cases) {
-    const isRight = (error: Error) => message.test(error.message) && !inspect(error).includes("hunter2");
-    assert.throws(() => readSettings({}, variables), isRight, String(message));
+  for (const [variables, message, options = {}] of cases) {
+    const isRight = (error: Error) => message.test(error.message) && !/hunter2|20250102/.test(inspect(error));
+    assert.throws(() => readSettings(options, variables), isRight, String(message));
   }
   assert.throws(() => readSettings({ sessionTtl: 15 }, {}), /sessionTtl/);
   assert.throws(() => readSettings({ headers: { A: "1\r\nB: 2" } }, {}), /headers/);
