@@ -4,7 +4,9 @@ import static tenure.Arguments.require;
 
 import java.io.IOException;
 import java.net.InetSocketAddress;
+import java.nio.file.FileSystemException;
 import java.nio.file.Files;
+import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
@@ -86,7 +88,7 @@ final class Settings {
     /** The text of the file that a variable names, or null if the variable is not set. */
     String file(String variable) {
         String path = get(variable, "");
-        return path.isEmpty() ? null : read(expand(path), variable);
+        return path.isEmpty() ? null : read(expand(path, variable), variable);
     }
 
     /** {@code user@host:pid program}. The arguments of the program are left out, because they may be secret. */
@@ -120,7 +122,7 @@ final class Settings {
             require(!text.isBlank(), "apiKeyFile (TENURE_API_KEY_FILE) must contain an API key, but the file is empty");
             return firstLine(text);
         }
-        Path local = expand(get("TENURE_DATA", "tenure-data")).resolve("api-key");
+        Path local = expand(get("TENURE_DATA", "tenure-data"), "TENURE_DATA").resolve("api-key");
         boolean isLocal = addresses().stream().allMatch(Address::isLoopback) && Files.isReadable(local);
         return isLocal ? firstLine(read(local, "TENURE_DATA")) : "";
     }
@@ -149,10 +151,15 @@ final class Settings {
         return texts.map(String::strip).filter(text -> !text.isEmpty());
     }
 
-    private static Path expand(String path) {
-        return path.matches("~([/\\\\].*)?")
-                ? Path.of(System.getProperty("user.home"), path.substring(1))
-                : Path.of(path);
+    private static Path expand(String path, String variable) {
+        try {
+            return path.matches("~([/\\\\].*)?")
+                    ? Path.of(System.getProperty("user.home"), path.substring(1))
+                    : Path.of(path);
+        } catch (InvalidPathException e) {
+            // The variable takes the place of its value, which may be a secret.
+            throw new InvalidPathException(variable, e.getReason());
+        }
     }
 
     private static String read(Path path, String variable) {
@@ -160,8 +167,10 @@ final class Settings {
             return Files.readString(path).replace("\uFEFF", "");
         } catch (IOException e) {
             // The cause would show the path, and that is a secret if a key was put into the wrong variable.
-            throw new IllegalArgumentException(
-                    variable + ": cannot read the file: " + e.getClass().getSimpleName());
+            String reason = e instanceof FileSystemException failure && failure.getReason() != null
+                    ? failure.getReason()
+                    : e.getClass().getSimpleName();
+            throw new IllegalArgumentException(variable + ": cannot read the file: " + reason);
         }
     }
 }

@@ -43,6 +43,11 @@ final class SettingsTest {
         assertRefused("TENURE_PROXY", "http://me:secret@proxy", "TENURE_PROXY");
         assertRefused("TENURE_API_KEY", "secret\nX: y", "API key");
         assertRefused("TENURE_API_KEY_FILE", "secret", "TENURE_API_KEY_FILE");
+        assertRefused("TENURE_API_KEY_FILE", "secret".repeat(50), "too long");
+        assertRefused("TENURE_API_KEY_FILE", "secret\0", "TENURE_API_KEY_FILE");
+        assertRefused("TENURE_DATA", "secret\0", "TENURE_DATA");
+        assertRefused("TENURE_URL", "secret", "TENURE_URL");
+        assertRefused("TENURE_URL", "http://me:1/secret@a", "password");
         assertRefused("TENURE_HEADERS", "secret", "TENURE_HEADERS");
         assertRefused("TENURE_HEADERS", "Content-Length: secret", "Content-Length");
         assertRefused("TENURE_CONNECT_TIMEOUT", "5 days", "TENURE_CONNECT_TIMEOUT");
@@ -99,8 +104,8 @@ final class SettingsTest {
 
     private static void assertRefused(String variable, String value, String cause) {
         var builder = new Tenure.Builder(Map.of(variable, value));
-        String message =
-                assertThrows(IllegalArgumentException.class, builder::build).getMessage();
+        var error = assertThrows(IllegalArgumentException.class, builder::build);
+        String message = error.getMessage() + error.getCause();
         assertTrue(message.contains(cause) && !message.contains("secret"), message);
     }
 }

@@ -1,5 +1,6 @@
 package tenure.spring;
 
+import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.Optional;
@@ -19,22 +20,32 @@ public record TenureProperties(
         Duration sessionTtl,
         Duration grace,
         Duration closeTimeout) {
-    /** Omits the key. */
+    /** Omits the texts, because each can be or contain a secret. */
     @Override
     public String toString() {
-        return "TenureProperties[url=" + url + "]";
+        return "TenureProperties[sessionTtl=" + sessionTtl + ", grace=" + grace + ", closeTimeout=" + closeTimeout
+                + "]";
     }
 
     Tenure.Builder toBuilder() {
         Tenure.Builder builder = Tenure.builder();
         text(url).ifPresent(builder::url);
-        text(apiKeyFile).map(Path::of).ifPresent(builder::apiKeyFile);
+        path(apiKeyFile, "tenure.api-key-file").ifPresent(builder::apiKeyFile);
         text(apiKey).ifPresent(builder::apiKey);
-        text(ca).map(Path::of).ifPresent(builder::ca);
+        path(ca, "tenure.ca").ifPresent(builder::ca);
         Optional.ofNullable(sessionTtl).ifPresent(builder::sessionTtl);
         Optional.ofNullable(grace).ifPresent(builder::grace);
         Optional.ofNullable(closeTimeout).ifPresent(builder::closeTimeout);
         return builder;
+    }
+
+    private static Optional<Path> path(String value, String property) {
+        try {
+            return text(value).map(Path::of);
+        } catch (InvalidPathException e) {
+            // The property takes the place of its value, which may be a secret.
+            throw new InvalidPathException(property, e.getReason());
+        }
     }
 
     private static Optional<String> text(String value) {

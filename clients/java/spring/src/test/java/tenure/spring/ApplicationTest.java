@@ -2,11 +2,13 @@ package tenure.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import example.Shop;
 import java.io.IOException;
 import java.nio.file.Files;
+import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
@@ -44,6 +46,13 @@ final class ApplicationTest extends Fixture {
             assertTrue(isHeld("42"));
             lock.unlock();
         }
+    }
+
+    @Test
+    void propertiesShowNoMisplacedSecret() {
+        var properties = new TenureProperties("postgres://me:secret@db", null, "secret\0", null, null, null, null);
+        String shown = properties + " " + assertThrows(InvalidPathException.class, properties::toBuilder);
+        assertTrue(shown.contains("tenure.api-key-file") && !shown.contains("secret"), shown);
     }
 
     @Test
