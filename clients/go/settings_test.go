@@ -1,6 +1,8 @@
 package tenure
 
 import (
+	"errors"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -58,7 +60,11 @@ func TestWrongSettingsAreNamedAndNotQuoted(t *testing.T) {
 		{"TENURE_API_KEY_FILE", "secret", "no such file"},
 		{"TENURE_CA", "secret", "no such file"},
 		{"TENURE_CERT", "secret", "no such file"},
-		{"TENURE_CONNECT_TIMEOUT", "soon", "TENURE_CONNECT_TIMEOUT"},
+		{"TENURE_CA", strings.Repeat("secret", 50), "too long"},
+		{"TENURE_URL", "secret", "TENURE_URL"},
+		{"TENURE_URL", "secret:x@host", "TENURE_URL"},
+		{"TENURE_URL", "http://user:secret/x@host", "TENURE_URL"},
+		{"TENURE_CONNECT_TIMEOUT", "secret", "TENURE_CONNECT_TIMEOUT"},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Setenv("TENURE_API_KEY", "")
@@ -66,6 +72,7 @@ func TestWrongSettingsAreNamedAndNotQuoted(t *testing.T) {
 			err := errorOf(New())
 			expectText(t, err, c.message)
 			expect(t, strings.Contains(err.Error(), "secret"), false)
+			expect(t, errors.As(err, new(*fs.PathError)), false)
 		})
 	}
 	expectText(t, errorOf(New(WithSessionTTL(15))), "WithSessionTTL")
