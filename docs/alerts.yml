@@ -85,7 +85,7 @@ groups:
         expr: tenure_key_expiry_seconds < 14 * 86400
         labels: { severity: warn }
         annotations:
-          summary: "The key {{ $labels.key }} runs out in {{ $value | humanizeDuration }}: tenure keys rotate"
+          summary: "The key {{ $labels.key }} runs out in {{ $value | humanizeDuration }}: tenure keys rotate {{ $labels.key }} --expires 90d"
       - alert: TenureCertificateExpires
         expr: tenure_tls_expiry_seconds < 14 * 86400
         labels: { severity: warn }

@@ -231,10 +231,15 @@ def test_keep_alive_shortly_before_the_end_of_a_session(servers: Servers) -> Non
     assert_firing(servers, record(servers), "TenureBeatsLate")
 
 
-def test_key_that_expires(servers: Servers) -> None:
+def test_key_that_expires_until_the_advice_is_followed(servers: Servers) -> None:
     server = servers.start_one()
     server.call("POST", "/v1/keys", {"name": "ci", "roles": ["read"], "expires": 86_400})
     assert_firing(servers, record(servers), "TenureKeyExpires")
+    [command] = re.findall(r"tenure (keys rotate .*)\"", RULES.read_text())
+    words = command.replace("{{ $labels.key }}", "ci").split()
+    rotation = servers.run_in_background(*words, f"--url=http://{server.admin_address}", log=servers.directory / "key")
+    assert rotation.wait() == 0
+    assert_firing(servers, record(servers))
 
 
 def test_certificate_that_expires(servers: Servers, tmp_path: Path) -> None:

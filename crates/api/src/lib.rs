@@ -94,8 +94,8 @@ pub use row::{
 pub use seconds::{NotSeconds, Seconds};
 pub use service::{
     AddMemberRequest, Cluster, DrainAnswer, DrainRequest, Info, InfoKey, KeyList, KeyRequest,
-    KeySecret, KeyView, LockCounts, Member, Rates, RoleName, RotateRequest, Stats, TopLock,
-    TransferRequest, Welcome,
+    KeyRotation, KeySecret, KeyView, LockCounts, Member, Rates, RoleName, RotateRequest, Stats,
+    TopLock, TransferRequest, Welcome,
 };
 pub use session::{
     EndSessionRequest, HeldGrant, KeepAliveRequest, KeptAlive, OpenSessionRequest, SessionEndName,

@@ -249,6 +249,21 @@ pub struct KeyList {
 /// `POST /v1/keys/{name}/rotate`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+// Generated clients use this name.
+#[schema(as = RotateRequest)]
+#[non_exhaustive]
+pub struct KeyRotation {
+    /// How long the old secret stays valid; not at all if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub overlap: Option<Seconds>,
+    /// How long the key is valid from now on; absent: it expires when it would have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<Seconds>,
+}
+
+/// A [`KeyRotation`] without `expires`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
 pub struct RotateRequest {
     /// How long the old secret stays valid; not at all if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use tenure_api::{
     AddMemberRequest, BreakAnswer, BreakRequest, Cluster, ClusterStatus, DrainAnswer, DrainRequest,
-    EndSessionRequest, Info, JobView, Jobs, JobsQuery, KeyList, KeyRequest, KeySecret,
-    RecallRequest, RerunJobRequest, ResizeRequest, RotateRequest, Seconds, SessionEnded,
-    SessionView, Sessions, SessionsQuery, Stats, TransferRequest,
+    EndSessionRequest, Info, JobView, Jobs, JobsQuery, KeyList, KeyRequest, KeyRotation, KeySecret,
+    RecallRequest, RerunJobRequest, ResizeRequest, Seconds, SessionEnded, SessionView, Sessions,
+    SessionsQuery, Stats, TransferRequest,
 };
 use tenure_core::{KeyName, LockName, Permits, Reason, SessionId, Token};
 
@@ -148,8 +148,19 @@ impl<'a> Admin<'a> {
         name: KeyName,
         overlap: Option<Duration>,
     ) -> Result<KeySecret, Error> {
-        let body = RotateRequest { overlap: overlap.map(Seconds) };
-        self.client.call(RotateKey { name, body }).await
+        let mut rotation = KeyRotation::default();
+        rotation.overlap = overlap.map(Seconds);
+        self.rotate_key_with(name, rotation).await
+    }
+
+    /// Like [`rotate_key`](Self::rotate_key), but can also set when the key expires. Servers up to 0.4.0 refuse that,
+    /// and change nothing.
+    pub async fn rotate_key_with(
+        &self,
+        name: KeyName,
+        rotation: KeyRotation,
+    ) -> Result<KeySecret, Error> {
+        self.client.call(RotateKey { name, body: rotation }).await
     }
 
     /// Removes an API key.

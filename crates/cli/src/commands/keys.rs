@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use sha2::{Digest, Sha256};
 use tenure::{Error, Tenure};
-use tenure_api::{Code, InfoKey, KeyRequest, KeySecret, KeyView, RoleName, Seconds};
+use tenure_api::{Code, InfoKey, KeyRequest, KeyRotation, KeySecret, KeyView, RoleName, Seconds};
 use tenure_core::{KeyName, Prefix};
 use tenure_server::{Config, Overrides};
 
@@ -42,7 +42,9 @@ pub(crate) enum KeysCommand {
     #[command(after_help = "Example:\n  tenure keys ls")]
     Ls,
     /// Print a new secret for a key; the old one stays valid for --overlap
-    #[command(after_help = "Example:\n  tenure keys rotate ci --overlap 1d")]
+    #[command(
+        after_help = "Examples:\n  tenure keys rotate ci --overlap 1d\n  tenure keys rotate ci --expires 90d"
+    )]
     Rotate(RotateKey),
     /// Remove a key
     #[command(after_help = "Example:\n  tenure keys rm ci")]
@@ -96,6 +98,9 @@ pub(crate) struct RotateKey {
     /// How long the old secret stays valid
     #[arg(long, value_name = "DUR", value_parser = arguments::duration, default_value = "1h")]
     overlap: Duration,
+    /// The key is valid for this long from now [default: its expiry stays]
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
+    expires: Option<Duration>,
     /// Print an invitation for `tenure login -`: the key, with this command's URL and --ca
     #[arg(long)]
     invite: bool,
@@ -171,10 +176,11 @@ pub(crate) fn run(arguments: KeysCommand, global: &Global) -> Result<(), Failure
 }
 
 async fn add(key: AddKey, tenure: &Tenure, connection: &Connection) -> Result<(), Failure> {
-    let (name, invites) = (shell_word(key.name.as_str()), key.invite);
+    let name = shell_word(key.name.as_str());
+    let invites = key.invite;
     let explain = |error| match error {
         Error::Refused(refusal) if refusal.code == Code::Exists => Failure::usage(format!(
-            "the key {name} exists (for a new secret: tenure keys rotate {name})"
+            "the key {name} exists (for a new secret: tenure keys rotate {name}; for a later expiry, add --expires DUR)"
         )),
         other => Failure::from(other),
     };
@@ -183,16 +189,42 @@ async fn add(key: AddKey, tenure: &Tenure, connection: &Connection) -> Result<()
 }
 
 async fn rotate(key: RotateKey, tenure: &Tenure, connection: &Connection) -> Result<(), Failure> {
-    let create = async { Ok(tenure.admin().rotate_key(key.name, Some(key.overlap)).await?) };
-    issue(key.invite, connection, create).await?;
     let out = connection.out();
-    if !key.overlap.is_zero() && !out.quiet && !out.json {
+    if out.quiet || out.json {
+        return issue(key.invite, connection, replace_secret(&key, tenure)).await;
+    }
+    // Read first, because a key that rotates itself may be invalid afterwards.
+    let known = tenure.admin().keys().await?.keys.into_iter().find(|known| known.name == key.name);
+    let expires_in = key.expires.or(known.and_then(|known| known.expires_in).map(Seconds::get));
+    issue(key.invite, connection, replace_secret(&key, tenure)).await?;
+    if !key.overlap.is_zero() {
         output::print_message(&format!(
             "the old secret stays valid for {} (to end it at once, rotate with --overlap 0)",
-            format_duration(key.overlap)
+            format_duration(key.overlap.min(expires_in.unwrap_or(Duration::MAX)))
         ));
     }
+    if let Some(left) = expires_in.map(format_duration) {
+        output::print_message(&match key.expires {
+            Some(_) => format!("the key expires in {left}"),
+            None => format!(
+                "the key still expires in {left} (to postpone that, rotate with --expires DUR)"
+            ),
+        });
+    }
     Ok(())
+}
+
+async fn replace_secret(key: &RotateKey, tenure: &Tenure) -> Result<KeySecret, Failure> {
+    let mut rotation = KeyRotation::default();
+    rotation.overlap = Some(Seconds(key.overlap));
+    rotation.expires = key.expires.map(Seconds);
+    tenure.admin().rotate_key_with(key.name.clone(), rotation).await.map_err(|error| match error {
+        Error::Refused(refusal) if refusal.detail.starts_with("unknown field `expires`") => Failure::usage(
+            "the server is too old for --expires, so the key is unchanged (upgrade the server, or create another \
+             key: tenure keys add)",
+        ),
+        other => Failure::from(other),
+    })
 }
 
 fn request(add: AddKey) -> KeyRequest {

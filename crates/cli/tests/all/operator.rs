@@ -114,6 +114,43 @@ fn rotation_is_offered_for_an_existing_key_and_names_its_overlap() {
 }
 
 #[test]
+fn rotation_postpones_the_expiry_only_with_expires() {
+    let server = Server::start();
+    let keys = |arguments: &str| run(server.tenure(["keys"]).args(arguments.split(' ')));
+    let seconds_left = || server.json(&["keys", "ls"])[0]["expires_in"].as_f64().unwrap();
+    assert_eq!(keys("add ci --role lock --expires 30m").code, 0);
+    assert!(keys("add ci --role lock").stderr.contains("--expires"));
+    let plain = keys("rotate ci");
+    assert!(plain.stderr.contains("the key still expires in"), "{}", plain.stderr);
+    assert!(!plain.stderr.contains("valid for 1h"), "{}", plain.stderr);
+    assert_eq!(plain.stdout.lines().count(), 1);
+    for refused in ["0", "367d"] {
+        let done = keys(&format!("rotate ci --expires {refused}"));
+        assert!(done.code == 64 && done.stderr.contains("--expires"), "{}", done.stderr);
+    }
+    assert!(seconds_left() <= 1_800.0);
+    assert_eq!(keys("rotate ci --expires 90d").code, 0);
+    assert!(seconds_left() > 89.0 * 86_400.0);
+}
+
+#[test]
+fn rotation_of_an_expired_key_names_the_expiry() {
+    let server = Server::start();
+    let keys = |arguments: &str| run(server.tenure(["keys"]).args(arguments.split(' ')));
+    let team = keys("add team --role operator --prefix a/").stdout;
+    assert_eq!(keys("add ci --role lock --prefix a/ --expires 100ms").code, 0);
+    eventually("it has expired", || server.json(&["keys", "ls"])[0]["name"] == "team");
+    let late = keys("rotate ci");
+    assert!(late.code == 1 && late.stderr.contains("expired"), "{}", late.stderr);
+    assert_eq!(keys("add other --role lock --prefix b/ --expires 1h").code, 0);
+    for name in ["ci", "other"] {
+        let mut rotate = server.tenure(["keys", "rotate", name, "--expires", "90d"]);
+        let done = run(rotate.env("TENURE_API_KEY", team.trim()));
+        assert!(done.code == 77 && done.stderr.contains("expired"), "{}", done.stderr);
+    }
+}
+
+#[test]
 fn keys_hash_prints_the_hash_for_the_configuration() {
     let server = Server::start();
     let done = run_with_input(&mut server.tenure(["keys", "hash"]), "a-key-of-sixteen\n");

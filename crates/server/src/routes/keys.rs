@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::response::Response;
 use sha2::{Digest, Sha256};
 use tenure_api::{
-    BadReason, Code, KeyList, KeyRequest, KeySecret, KeyView, Problem, RoleName, RotateRequest,
+    BadReason, Code, KeyList, KeyRequest, KeyRotation, KeySecret, KeyView, Problem, RoleName,
     Seconds,
 };
 use tenure_core::{Answer, Command, KeyName, KeyRecord, OldSecret, Prefix, Quota, Role, limits};
@@ -111,22 +111,24 @@ pub(super) async fn remove(call: Call) -> Result<Response, Error> {
     call.ok(&view(key))
 }
 
-/// Gives a key a new secret; the old one stays valid for the overlap.
+/// Gives a key a new secret; the old one stays valid for the overlap. Only `expires` changes when the key expires.
 #[utoipa::path(
     post, path = "/v1/keys/{name}/rotate", tag = "keys", params(("name" = String, Path, description = "The key")),
-    request_body = RotateRequest, responses((status = 201, body = KeySecret), (status = "default", body = Problem))
+    request_body = KeyRotation, responses((status = 201, body = KeySecret), (status = "default", body = Problem))
 )]
 pub(super) async fn rotate(mut call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Operator)?;
-    let request: RotateRequest = call.read().await?;
+    let request: KeyRotation = call.read().await?;
     let overlap = duration_within("overlap", request.overlap, Duration::ZERO, limits::TTL_MAX)?;
+    let expires = duration_within("expires", request.expires, limits::TTL_MIN, limits::TTL_MAX)?;
     let key = governed(&call, &caller).await?;
+    let expires_in = expires.or(key.expires_in);
     let secret = secret()?;
     let good_for = overlap.filter(|overlap| !overlap.is_zero());
     let old = good_for.map(|good_for| OldSecret { sha256: key.sha256, good_for });
     let name = key.name.clone();
     let by = caller.name.clone();
-    put(&call, &caller, KeyRecord { sha256: hash(&secret), old, by, ..key }).await?;
+    put(&call, &caller, KeyRecord { sha256: hash(&secret), old, expires_in, by, ..key }).await?;
     tracing::info!(event = "key_rotated", key = %name, by = %caller.name);
     Ok(call.created(&KeySecret { name, key: secret }))
 }
@@ -153,14 +155,21 @@ async fn find(call: &Call, name: &KeyName) -> Result<Option<KeyRecord>, Error> {
 /// The key in the path, if the caller may manage it.
 async fn governed(call: &Call, caller: &Identity) -> Result<KeyRecord, Error> {
     let name = KeyName::new(call.name(0, "name")?).map_err(|why| Error::text("name", &why))?;
-    let Some(key) = find(call, &name).await? else {
-        governs(caller, &[])?;
-        return Err(Error::not_found(
-            "key among those from `tenure keys add`; a key from the server's configuration must be changed there",
-        ));
-    };
-    governs(caller, &key.prefixes)?;
-    Ok(key)
+    let key = find(call, &name).await?;
+    // The answer does not reveal whether a key of another team exists.
+    governs(caller, key.as_ref().map_or(&[], |key| &key.prefixes)).map_err(|forbidden| {
+        let mut error = Error::from(forbidden);
+        let detail =
+            "there is no such key within your prefixes: it may have expired or been removed";
+        error.detail = Some(detail.to_owned());
+        error
+    })?;
+    key.ok_or_else(|| {
+        Error::not_found(
+            "key: if it has expired or was removed, create it again with `tenure keys add`; a key from the server's \
+             configuration must be changed there",
+        )
+    })
 }
 
 /// A key manages only keys that cover no more than itself, so that no operator can extend its own rights.

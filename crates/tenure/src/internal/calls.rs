@@ -436,7 +436,7 @@ calls! {
 
     AddKey(KeyRequest) -> KeySecret, |c, b| AtMostOnce, HttpCall::post("/v1/keys", &c.0), needs_server("keys");
 
-    RotateKey { name: KeyName, body: RotateRequest } -> KeySecret, |c, b| AtMostOnce,
+    RotateKey { name: KeyName, body: KeyRotation } -> KeySecret, |c, b| AtMostOnce,
     HttpCall::post(paths::key(&c.name, "/rotate"), &c.body), needs_server("keys");
 
     RemoveKey(KeyName) -> Done, |c, b| AtMostOnce, HttpCall::delete(paths::key(&c.0, "")), needs_server("keys");
