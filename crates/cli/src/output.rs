@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use rustix::termios::tcgetwinsize;
 use serde::Serialize;
+use tenure_core::Prefix;
 
 use crate::failure::Failure;
 
@@ -263,6 +264,12 @@ pub(crate) fn print_message(text: &str) {
 /// Whether standard error is a terminal: its user can get hints there that scripts do not expect.
 pub(crate) fn is_stderr_terminal() -> bool {
     io::stderr().is_terminal()
+}
+
+/// The prefixes of an API key; `None` if it covers all names.
+pub(crate) fn join_prefixes(prefixes: &[Prefix], separator: &str) -> Option<String> {
+    let texts: Vec<&str> = prefixes.iter().map(|prefix| prefix.as_str()).collect();
+    (!texts.is_empty() && !texts.contains(&"")).then(|| texts.join(separator))
 }
 
 /// Escapes every character that could control a terminal or forge its content.

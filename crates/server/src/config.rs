@@ -171,6 +171,12 @@ pub struct KeyConfig {
     pub requests_per_second: Option<u32>,
 }
 
+/// An empty prefix usually comes from a variable that is not set.
+pub(crate) fn empty_prefix_warning(key: &KeyName, prefixes: &[Prefix]) -> Option<String> {
+    let has_empty = prefixes.iter().any(|prefix| prefix.as_str().is_empty());
+    has_empty.then(|| format!("the key {key} has an empty prefix, so it covers all names"))
+}
+
 /// The URL of a database as it was configured. Not shown by `Debug`, because it may contain a password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct StoreText(pub String);

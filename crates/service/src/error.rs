@@ -177,7 +177,9 @@ impl Error {
     pub fn outside_prefixes(identity: &Identity) -> Self {
         let mut error = Self::from(Forbidden { needs: Needs::Prefix });
         let own: Vec<&str> = identity.prefixes.iter().map(|prefix| prefix.as_str()).collect();
-        if !own.is_empty() {
+        if own.contains(&"") {
+            error.detail = Some("this needs a key without prefixes, even an empty one".to_owned());
+        } else if !own.is_empty() {
             error.detail =
                 Some(cut(format!("this key covers only names that begin with {}", own.join(", "))));
         }

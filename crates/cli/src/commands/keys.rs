@@ -178,6 +178,7 @@ pub(crate) fn run(arguments: KeysCommand, global: &Global) -> Result<(), Failure
 async fn add(key: AddKey, tenure: &Tenure, connection: &Connection) -> Result<(), Failure> {
     let name = shell_word(key.name.as_str());
     let invites = key.invite;
+    let has_empty_prefix = key.prefixes.iter().any(|prefix| prefix.as_str().is_empty());
     let explain = |error| match error {
         Error::Refused(refusal) if refusal.code == Code::Exists => Failure::usage(format!(
             "the key {name} exists (for a new secret: tenure keys rotate {name}; for a later expiry, add --expires DUR)"
@@ -185,7 +186,13 @@ async fn add(key: AddKey, tenure: &Tenure, connection: &Connection) -> Result<()
         other => Failure::from(other),
     };
     let create = async { tenure.admin().add_key(request(key)).await.map_err(explain) };
-    issue(invites, connection, create).await
+    issue(invites, connection, create).await?;
+    if has_empty_prefix {
+        output::print_message(&format!(
+            "warning: --prefix is empty, so the key covers all names (to remove it: tenure keys rm {name})"
+        ));
+    }
+    Ok(())
 }
 
 async fn rotate(key: RotateKey, tenure: &Tenure, connection: &Connection) -> Result<(), Failure> {
@@ -324,8 +331,7 @@ fn cells(
     source: &str,
 ) -> Row {
     let roles: Vec<_> = roles.iter().map(|role| role_word(*role)).collect();
-    let prefixes: Vec<_> = prefixes.iter().map(|prefix| prefix.as_str()).collect();
-    let prefixes = if prefixes.is_empty() { "all".to_owned() } else { prefixes.join(" ") };
+    let prefixes = output::join_prefixes(prefixes, " ").unwrap_or_else(|| "all".to_owned());
     vec![
         ("KEY", Cell::new(name.as_str(), Style::Strong)),
         ("ROLES", roles.join(" ").into()),

@@ -14,7 +14,7 @@ use super::jobs::summary::JobSummary;
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::output::{Cell, Output, Style, count, format_duration};
+use crate::output::{Cell, Output, Style, count, format_duration, join_prefixes};
 use crate::server_health::{self, NotReady};
 
 /// Show the state of a server: node, durability, readiness, counts, longest queues, jobs
@@ -176,9 +176,8 @@ fn show(
     let roles: Vec<_> =
         info.key.roles.iter().map(|role| format!("{role:?}").to_lowercase()).collect();
     let mut you = format!("{} ({})", info.key.name, roles.join(", "));
-    if !info.key.prefixes.is_empty() {
-        let prefixes: Vec<_> = info.key.prefixes.iter().map(|prefix| prefix.as_str()).collect();
-        you += &format!(", for names that begin with {}", prefixes.join(" or "));
+    if let Some(prefixes) = join_prefixes(&info.key.prefixes, " or ") {
+        you += &format!(", for names that begin with {prefixes}");
     }
     let mut rows = vec![("node", kept(info)), ("you are", you)];
     rows.extend(cluster.map(|cluster| ("cluster", members::summary(cluster))));
@@ -186,7 +185,7 @@ fn show(
         Some(stats) => rows.extend(counts(stats)),
         None => rows.push((
             "locks",
-            "only a key for all names sees the counts (yours: tenure ls)".to_owned(),
+            "only a key without prefixes sees the counts (yours: tenure ls)".to_owned(),
         )),
     }
     rows.extend(info.warnings.iter().map(|warning| ("warning", warning.clone())));

@@ -151,6 +151,19 @@ fn rotation_of_an_expired_key_names_the_expiry() {
 }
 
 #[test]
+fn empty_prefix_gets_a_warning_and_is_shown_as_all_names() {
+    let server = Server::start();
+    let add = ["-q", "keys", "add", "e", "--role", "lock", "--prefix", "a/", "--prefix", ""];
+    let added = run(&mut server.tenure(add));
+    assert!(added.code == 0 && added.stderr.contains("covers all names"), "{}", added.stderr);
+    eventually("the server warns", || server.log().contains("the key e has an empty prefix"));
+    let listed = server.stdout_of(&["keys", "ls"]);
+    assert!(listed.contains("all") && !listed.contains("a/"), "{listed}");
+    let status = run(server.tenure(["status"]).env("TENURE_API_KEY", added.stdout.trim()));
+    assert!(status.stdout.contains("e (lock)\n"), "{}", status.stdout);
+}
+
+#[test]
 fn keys_hash_prints_the_hash_for_the_configuration() {
     let server = Server::start();
     let done = run_with_input(&mut server.tenure(["keys", "hash"]), "a-key-of-sixteen\n");

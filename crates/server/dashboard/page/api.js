@@ -54,6 +54,11 @@ export function readSession(id) {
   return get(`v1/sessions/${pathSegment(id)}`);
 }
 
+/** Whether the key has no prefix, or an empty one. @param {Info} info */
+export function coversAllNames(info) {
+  return info.key.prefixes.length === 0 || info.key.prefixes.includes("");
+}
+
 /** A key with prefixes may not read the counts. @param {Info} info @returns {Promise<Stats | undefined>} */
 export async function readStats(info) {
   return info.key.prefixes.length === 0 ? get("v1/stats") : undefined;

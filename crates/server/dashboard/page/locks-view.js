@@ -1,6 +1,6 @@
 // The first page: what needs attention, and all locks by name.
 
-import { PAGE_MAX, readStats, withQuery } from "./api.js";
+import { coversAllNames, PAGE_MAX, readStats, withQuery } from "./api.js";
 import { activityCharts } from "./charts.js";
 import {
   definitions,
@@ -46,7 +46,7 @@ export const locksView = {
     }));
     const scope = `This key sees only names that begin with ${info.key.prefixes.join(" or ")}`;
     return [
-      info.key.prefixes.length > 0 && notice("plain", scope),
+      !coversAllNames(info) && notice("plain", scope),
       prefix && breadcrumbs(prefix, query.get("search")),
       !query.has("search") && tabs("Lists of locks", links),
       await loadList(info, query),

@@ -1,6 +1,6 @@
 // The server, its cluster, and the key in use.
 
-import { ignore, readStats } from "./api.js";
+import { coversAllNames, ignore, readStats } from "./api.js";
 import { badge, definitions, details, notice, section, table } from "./components.js";
 import { formatDuration, formatNumber } from "./format.js";
 import { isTooOld, isUp, versionOf } from "./server-status.js";
@@ -22,7 +22,7 @@ export const serverView = {
     const key = definitions("properties", [
       ["Name", info.key.name],
       ["Roles", info.key.roles.join(", ")],
-      ["Prefixes", info.key.prefixes.join(", ") || "all names"],
+      ["Prefixes", coversAllNames(info) ? "all names" : info.key.prefixes.join(", ")],
     ]);
     return [
       info.capabilities.efficiency_only &&

@@ -53,6 +53,17 @@ test("a read-only key sees no buttons, and is signed out when it is deleted", as
   await expectText(page, "does not accept this key");
 });
 
+test("a key with an empty prefix is shown as covering all names", async (t) => {
+  const server = await startServer(t);
+  await server.acquire("b/x");
+  const key = await server.createKey("team", { roles: ["read"], prefixes: ["a/", ""] });
+  const page = await openDashboard(t, server.url, key);
+  await expectAll(rows(page, "Locks"), /^b\/x/);
+  assert.doesNotMatch(await page.content(), /sees only names/);
+  await follow(page, "Server");
+  await expectText(page, "all names");
+});
+
 test("a key with prefixes sees only its own names, in every view", async (t) => {
   const server = await startServer(t, "--durability", "memory");
   await createChain(server);

@@ -12,6 +12,7 @@ use tenure_core::{Answer, Command, KeyName, KeyRecord, OldSecret, Prefix, Quota,
 use tenure_service::{Reply, duration_within};
 
 use super::call::Call;
+use crate::config::empty_prefix_warning;
 use crate::error::Error;
 use crate::identity::{Forbidden, Identity, Needs};
 use crate::keys::{is_path_segment, new_secret};
@@ -55,8 +56,12 @@ pub(super) async fn make(mut call: Call) -> Result<Response, Error> {
     }
     let secret = secret()?;
     let record = record(&caller, request, &secret)?;
+    let warning = empty_prefix_warning(&name, &record.prefixes);
     put(&call, &caller, record).await?;
     tracing::info!(event = "key_made", key = %name, by = %caller.name);
+    if let Some(warning) = warning {
+        tracing::warn!(event = "configuration_warning", warning);
+    }
     Ok(call.created(&KeySecret { name, key: secret }))
 }
 

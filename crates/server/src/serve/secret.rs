@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use tenure_core::{KeyName, KeyRecord, Role};
 
 use super::StartError;
-use crate::config::{ApiKey, Config, ConfigError, KeyConfig};
+use crate::config::{ApiKey, Config, ConfigError, KeyConfig, empty_prefix_warning};
 use crate::files::is_absent;
 use crate::keys::{first_line, full_key, is_quoted, read_first_line, read_or_create, weakness};
 
@@ -73,13 +73,20 @@ pub(super) fn check_for_cluster(config: &Config) -> Result<(), ConfigError> {
     if config.cluster.is_some() && !has_key && !has_data { Err(no_key()) } else { Ok(()) }
 }
 
-/// Warnings about paths, and about a key whose quotes are probably not meant as part of it.
+/// Warnings about paths, empty prefixes, and a key whose quotes are probably not meant as part of it.
 pub(super) fn warnings(config: &Config) -> Vec<String> {
     let key = config.api_key.as_ref().and_then(|given| key_text(given).ok());
     let quoted = key.filter(|key| is_quoted(key.as_bytes())).map(|_| {
         "the API key is in quotes, which count as part of it: remove them, unless clients send them, too".to_owned()
     });
-    config.warnings.iter().cloned().chain(quoted).collect()
+    let empty = config.keys.iter().filter_map(|key| empty_prefix_warning(&key.name, &key.prefixes));
+    config.warnings.iter().cloned().chain(quoted).chain(empty).collect()
+}
+
+pub(super) fn log_warnings(config: &Config) {
+    for warning in warnings(config) {
+        tracing::warn!(event = "configuration_warning", warning);
+    }
 }
 
 fn no_key() -> ConfigError {

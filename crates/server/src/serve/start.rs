@@ -198,6 +198,7 @@ impl Service {
         });
         match fresh {
             Ok((config, keys)) => {
+                secret::log_warnings(&config);
                 if !keys.is_empty() {
                     self.app.keys.replace_fixed(keys);
                 }
@@ -247,9 +248,7 @@ fn log_settings(config: &Config, tls: Option<&Tls>) -> bool {
     if let Some(tls) = tls {
         tasks::log_warnings(tls);
     }
-    for warning in secret::warnings(config) {
-        tracing::warn!(event = "configuration_warning", warning);
-    }
+    secret::log_warnings(config);
     let new = match &config.store {
         Some(url) => {
             Some(Path::new(&url.path)).filter(|file| url.driver == "sqlite" && !file.exists())

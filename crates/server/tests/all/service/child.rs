@@ -203,6 +203,33 @@ async fn sighup_reloads_the_keys_and_rejects_an_invalid_file() {
 }
 
 #[tokio::test]
+async fn empty_prefix_gets_a_warning_at_the_start_and_at_a_reload() {
+    let key = |name: &str, sha256: &str| {
+        format!(
+            "[[keys]]\nname = \"{name}\"\nsha256 = \"{}\"\nroles = \"lock\"\nprefixes = \"\"\n",
+            sha256
+        )
+    };
+    let first = key("a", "9334280a032a1029ecb9756fec6a57db7ed8aac9449a826f1ed5fa3ba03aebb5");
+    let server = spawn(&first, None).await;
+    let config = server.dir.path().join("tenure.toml");
+    let text = std::fs::read_to_string(&config).unwrap();
+    std::fs::write(&config, text.replace(&first, &key("b", &"b".repeat(64)))).unwrap();
+    server.signal("HUP").await;
+    eventually("the first key is refused", || async {
+        let client = Client::builder().no_proxy().build().unwrap();
+        let info = client.get(format!("{}/v1", server.url)).bearer_auth("a-key-of-sixteen");
+        info.send().await.unwrap().status() == StatusCode::UNAUTHORIZED
+    })
+    .await;
+    server.end_at_once().await;
+    let (_, stderr) = server.ended().await;
+    for name in ["a", "b"] {
+        assert!(stderr.contains(&format!("the key {name} has an empty prefix")), "{stderr}");
+    }
+}
+
+#[tokio::test]
 async fn exit_statuses_distinguish_failed_starts() {
     let server = spawn("", None).await;
     let address = server.url.trim_start_matches("http://");
