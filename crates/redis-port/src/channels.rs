@@ -104,7 +104,8 @@ impl Channels {
             return Err(Error::limit(format_args!(
                 "clients of this node already subscribe to {PATTERNS_MAX} patterns, the \
                  maximum; use SUBSCRIBE, or fewer patterns"
-            )));
+            ))
+            .generic());
         }
         let subscribers = filters.entry(filter.text.clone()).or_default();
         let is_new = subscribers.insert(subscriber.connection_id, subscriber.clone()).is_none();

@@ -1,4 +1,7 @@
 //! Failures of commands, and their texts.
+//!
+//! PhpRedis returns `false` for the code `ERR`, as it does for a held lock, and throws an exception for codes that it
+//! does not know. So what can refuse a lock that Redis would grant or renew has the code `LIMIT`.
 
 use std::fmt::Display;
 
@@ -106,15 +109,20 @@ impl Error {
 
     /// `advice` continues the sentence "Tenure stores only locks: …".
     pub(crate) fn unsupported(advice: impl Display) -> Self {
-        Error::Rejected(Reason::Unsupported, format!("ERR Tenure stores only locks: {advice}"))
+        Error::Rejected(Reason::Unsupported, format!("LIMIT Tenure stores only locks: {advice}"))
     }
 
     pub(crate) fn script(why: impl Display) -> Self {
-        Error::Rejected(Reason::Script, format!("ERR Tenure cannot run this script: {why}"))
+        Error::Rejected(Reason::Script, format!("LIMIT Tenure cannot run this script: {why}"))
     }
 
     pub(crate) fn limit(why: impl Display) -> Self {
-        Error::Rejected(Reason::Limit, format!("ERR Tenure rejects this command: {why}"))
+        Error::Rejected(Reason::Limit, format!("LIMIT Tenure rejects this command: {why}"))
+    }
+
+    /// The same error with the code `ERR`: Redis fails too, or the command neither acquires nor renews a lock.
+    pub(crate) fn generic(self) -> Self {
+        self.replace_beginning("LIMIT ", "ERR ")
     }
 
     pub(crate) fn forbidden(why: impl Display) -> Self {
@@ -139,13 +147,9 @@ impl Error {
 
     /// The error of a script that a command has ended with this one. It must not say that `EVALSHA` is unknown: Redisson
     /// would repeat the script without end.
-    pub(crate) fn within_script(mut self) -> Self {
-        if let Error::Rejected(_, text) = &mut self
-            && let Some(rest) = text.strip_prefix(UNKNOWN_COMMAND)
-        {
-            *text = format!("ERR the script calls the unknown command{rest}");
-        }
-        self
+    pub(crate) fn within_script(self) -> Self {
+        self.replace_beginning(UNKNOWN_COMMAND, "LIMIT the script calls the unknown command")
+            .replace_beginning("ERR ", "LIMIT ")
     }
 
     /// The line that the client gets, if any.
@@ -154,6 +158,15 @@ impl Error {
             Error::Usual(text) | Error::Rejected(_, text) | Error::Unavailable(text) => Some(text),
             Error::Unknown => None,
         }
+    }
+
+    fn replace_beginning(mut self, old: &str, new: &str) -> Self {
+        if let Error::Rejected(_, text) = &mut self
+            && let Some(rest) = text.strip_prefix(old)
+        {
+            *text = format!("{new}{rest}");
+        }
+        self
     }
 }
 

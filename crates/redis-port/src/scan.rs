@@ -49,7 +49,9 @@ impl Cursors {
 
     fn find(&self, cursor: u64) -> Result<LockName, Error> {
         let name = self.names.lock().get(&cursor).cloned();
-        name.ok_or_else(|| Error::limit("this node does not know the cursor; scan again from 0"))
+        name.ok_or_else(|| {
+            Error::limit("this node does not know the cursor; scan again from 0").generic()
+        })
     }
 }
 
@@ -83,7 +85,8 @@ impl Scan {
         if self.pattern.len() > PATTERN_BYTES_MAX {
             return Err(Error::limit(format_args!(
                 "a pattern must have at most {PATTERN_BYTES_MAX} bytes"
-            )));
+            ))
+            .generic());
         }
         let literal = self.pattern.split(|byte| b"*?[\\".contains(byte)).next();
         let prefix = database.name_prefix(literal.unwrap_or_default());
@@ -113,7 +116,8 @@ impl Scan {
             if keys.len() > KEYS_MAX {
                 return Err(Error::limit(format_args!(
                     "more than {KEYS_MAX} keys match; use SCAN"
-                )));
+                ))
+                .generic());
             }
             after = part.next;
             if after.is_none() {

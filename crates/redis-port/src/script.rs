@@ -46,6 +46,9 @@ impl Scripts {
                 SCRIPT_BYTES_MAX / 1024
             )));
         }
+        if source.starts_with(b"#!") {
+            return Err(Error::script("a first line with #! is not supported; remove it"));
+        }
         let hash = hash_of(source);
         if let Some(known) = self.find(&hash) {
             // Colliding hashes can be computed.

@@ -267,7 +267,8 @@ impl<'a> Session<'a> {
         if is_for_sentinel {
             return Err(Error::unsupported(
                 "to subscribe to the channels of Sentinels, start the server with --redis-sentinel",
-            ));
+            )
+            .generic());
         }
         identity.require(Role::Read).map_err(Error::forbidden)?;
         self.port.check_ready()?;

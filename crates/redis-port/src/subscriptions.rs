@@ -69,7 +69,8 @@ impl<'a> Subscriptions<'a> {
         if self.filters.len() + new.len() > max {
             return Err(Error::limit(format_args!(
                 "this connection must not have more than {max} subscriptions"
-            )));
+            ))
+            .generic());
         }
         if self.is_empty() {
             (self.inbox, self.local_address) = (None, client.local_address());
@@ -167,12 +168,13 @@ fn new_filter(kind: FilterKind, text: &[u8]) -> Result<Filter, Error> {
         FilterKind::Pattern => ("pattern", PATTERN_BYTES_MAX),
     };
     if text.len() > max {
-        return Err(Error::limit(format_args!("a {what} must have at most {max} bytes")));
+        return Err(Error::limit(format_args!("a {what} must have at most {max} bytes")).generic());
     }
     if NOTIFICATION_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) {
         return Err(Error::unsupported(
             "it sends no keyspace notifications or invalidations; turn them off in the client",
-        ));
+        )
+        .generic());
     }
     // A part of the connection's input would keep all of it in memory.
     Ok(Filter { kind, text: Bytes::copy_from_slice(text) })
@@ -183,7 +185,8 @@ async fn next_publication(inbox: Option<&mut Inbox>) -> Result<(Filter, Publicat
     if inbox.subscriber.is_overrun.load(Relaxed) {
         return Err(Error::limit(format_args!(
             "the subscriber is {UNREAD_MAX} messages behind; subscribe again, and read faster"
-        )));
+        ))
+        .generic());
     }
     tokio::select! {
         biased;

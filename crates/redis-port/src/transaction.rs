@@ -210,7 +210,8 @@ impl Transaction {
             false => Err(Error::unsupported(
                 "this command would create a key without checking that it is free; acquire \
                  a key with SET NX, and keep other data in Redis",
-            )),
+            )
+            .generic()),
         }
     }
 

@@ -26,6 +26,8 @@ class Library:
     name: str
     installation: str
     command: str
+    error: str = ""
+    """The class of its error when a limit refuses an acquire."""
     prefix: str = ""
     """What it puts before the name of a lock."""
     has_extension: bool = True
@@ -54,14 +56,15 @@ class Library:
         return quote(f"%AC%ED%00%05t%00%{len(name):02X}{name}~escaped" if self.has_binary_keys else self.prefix + name)
 
 
-REDIS_PY = Library("redis-py", "python", f"{PYTHON} redis_py.py")
-REDLOCK_4 = Library("redlock-4", "node", "node redlock4.js", has_several_keys=True)
-REDLOCK_5 = Library("redlock-5", "node", "node redlock5.js", has_several_keys=True)
-REDSYNC = Library("redsync", "go", "programs/redsync")
+REDIS_PY = Library("redis-py", "python", f"{PYTHON} redis_py.py", error="ResponseError")
+REDLOCK_4 = Library("redlock-4", "node", "node redlock4.js", error="ReplyError", has_several_keys=True)
+REDLOCK_5 = Library("redlock-5", "node", "node redlock5.js", error="ReplyError", has_several_keys=True)
+REDSYNC = Library("redsync", "go", "programs/redsync", error="proto.RedisError")
 REDISSON = Library(
     "redisson-4",
     "java-redisson",
     f"{JAVA} RedissonDriver",
+    error="RedisException",
     is_reentrant=True,
     subscribes=True,
     renewed_ttl=12,
@@ -71,6 +74,7 @@ SHEDLOCK = Library(
     "shedlock-7",
     "java-current",
     f"{JAVA} ShedLockDriver",
+    error="RedisSystemException",
     prefix="job-lock:default:",
     reports_late_release=False,
     compares_value=False,
@@ -78,26 +82,55 @@ SHEDLOCK = Library(
     renewed_ttl=30,
 )
 SHEDLOCK_5 = replace(SHEDLOCK, name="shedlock-5", installation="java-earlier", keeps_value=False)
+LARAVEL = Library(
+    "laravel", "php", "php laravel.php", error="RedisException", has_extension=False, forgets_failed_sentinels=True
+)
 ONE_FOR_EACH_LANGUAGE = [REDISSON, REDIS_PY, REDLOCK_5, REDSYNC]
 SUPPORTED = [
     *ONE_FOR_EACH_LANGUAGE,
-    Library("django-redis", "python", f"{PYTHON} django_lock.py", prefix=":1:"),
+    Library("django-redis", "python", f"{PYTHON} django_lock.py", error="ResponseError", prefix=":1:"),
     REDLOCK_4,
-    Library("redis-semaphore", "node", "node mutex.js", prefix="mutex:", reports_late_release=False),
-    Library("redislock", "go", "programs/redislock", has_several_keys=True),
+    Library(
+        "redis-semaphore", "node", "node mutex.js", error="ReplyError", prefix="mutex:", reports_late_release=False
+    ),
+    Library("redislock", "go", "programs/redislock", error="proto.RedisError", has_several_keys=True),
     replace(REDISSON, name="redisson-3.52", installation="java-earlier"),
     replace(REDISSON, name="redisson-3.17", installation="java-earliest"),
     SHEDLOCK,
     replace(SHEDLOCK, name="shedlock-7-safe", command=f"{JAVA} ShedLockSafeDriver", compares_value=True),
     SHEDLOCK_5,
-    replace(SHEDLOCK_5, name="shedlock-5-jedis", command=f"{JAVA} ShedLockJedisDriver", hides_failover=False),
-    Library("spring", "java-current", f"{JAVA} SpringDriver SPIN_LOCK", prefix="locks:"),
-    Library("spring-pub-sub", "java-current", f"{JAVA} SpringDriver PUB_SUB_LOCK", prefix="locks:", subscribes=True),
-    Library("redis-template", "java-current", f"{JAVA} TemplateDriver", has_binary_keys=True),
-    Library("jedis", "java-current", f"{JAVA} JedisDriver", hides_failover=False),
-    Library("symfony", "php", "php symfony.php", reports_late_release=False, forgets_failed_sentinels=True),
-    Library("laravel", "php", "php laravel.php", has_extension=False, forgets_failed_sentinels=True),
-    Library("redis-rb", "ruby", "ruby redis_rb.rb"),
+    replace(
+        SHEDLOCK_5,
+        name="shedlock-5-jedis",
+        command=f"{JAVA} ShedLockJedisDriver",
+        error="JedisDataException",
+        hides_failover=False,
+    ),
+    Library(
+        "spring", "java-current", f"{JAVA} SpringDriver SPIN_LOCK", error="CannotAcquireLockException", prefix="locks:"
+    ),
+    Library(
+        "spring-pub-sub",
+        "java-current",
+        f"{JAVA} SpringDriver PUB_SUB_LOCK",
+        error="CannotAcquireLockException",
+        prefix="locks:",
+        subscribes=True,
+    ),
+    Library(
+        "redis-template", "java-current", f"{JAVA} TemplateDriver", error="RedisSystemException", has_binary_keys=True
+    ),
+    Library("jedis", "java-current", f"{JAVA} JedisDriver", error="JedisDataException", hides_failover=False),
+    Library(
+        "symfony",
+        "php",
+        "php symfony.php",
+        error="LockAcquiringException",
+        reports_late_release=False,
+        forgets_failed_sentinels=True,
+    ),
+    LARAVEL,
+    Library("redis-rb", "ruby", "ruby redis_rb.rb", error="CommandError"),
 ]
 UNSUPPORTED = [
     Library("python-redis-lock", "python", f"{PYTHON} unsupported_lock.py"),

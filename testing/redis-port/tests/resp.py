@@ -57,7 +57,7 @@ class AnyError:
 
 # Errors that Redis would not return must name Tenure.
 REJECTED, FORBIDDEN = AnyError("ERR", "Tenure"), AnyError("NOPERM", "Tenure")
-NOT_EXECUTED = AnyError("LOADING", "Tenure")
+LIMITED, NOT_EXECUTED = AnyError("LIMIT", "Tenure"), AnyError("LOADING", "Tenure")
 
 
 class Client:

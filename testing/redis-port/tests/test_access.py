@@ -12,6 +12,7 @@ from harness.servers import PROGRAM, environment
 from resp import (
     CLOSED,
     FORBIDDEN,
+    LIMITED,
     OK,
     REJECTED,
     AnyError,
@@ -119,8 +120,8 @@ async def test_auth_in_a_pipeline_applies_only_to_later_commands(tenure: Tenure,
 
 async def test_exceeded_quota_is_an_error(servers: Servers, tenure: Tenure) -> None:
     limited = await connect_with_new_key(servers, tenure, held=2)
-    assert [await limited.call("SETNX", key, "ann") for key in "abc"] == [1, 1, REJECTED]
-    assert await limited.run(lua.ACQUIRE, "c", "ann", 600_000) == REJECTED
+    assert [await limited.call("SETNX", key, "ann") for key in "abc"] == [1, 1, LIMITED]
+    assert await limited.run(lua.ACQUIRE, "c", "ann", 600_000) == LIMITED
     assert [await limited.call("DEL a"), await limited.call("SETNX c ann")] == [1, 1]
 
 
@@ -128,8 +129,8 @@ async def test_exceeded_rate_is_an_error(servers: Servers, tenure: Tenure) -> No
     limited = await connect_with_new_key(servers, tenure, requests_per_second=3)
     replies = await limited.pipeline(*(f"SETNX k{number} ann" for number in range(200)))
     assert replies[0] == 1
-    assert REJECTED in replies
-    assert all(reply in (1, REJECTED) for reply in replies)
+    assert LIMITED in replies
+    assert all(reply in (1, LIMITED) for reply in replies)
 
 
 async def test_holder_extends_and_releases_above_the_rate(servers: Servers, tenure: Tenure) -> None:
@@ -137,8 +138,8 @@ async def test_holder_extends_and_releases_above_the_rate(servers: Servers, tenu
     assert await limited.call("SET k ann NX EX 600") == OK
     extend = evaluation(lua.EXTEND, "k", "ann", 700_000)
     replies = await limited.pipeline(*["SET k bob NX"] * 200, extend, "WATCH k", "GET k", "MULTI", "DEL k", "EXEC")
-    assert REJECTED in replies[:200]
-    assert REJECTED not in replies[200:]
+    assert LIMITED in replies[:200]
+    assert LIMITED not in replies[200:]
     assert replies[-1] == [1]
 
 
@@ -148,21 +149,21 @@ async def test_batch_with_a_released_key_extends_above_the_rate(servers: Servers
     batch = evaluation(lua.EXTEND_ENTERED, "released k", "ann", 700_000)
     acquires = [evaluation("return redis.call('setnx', KEYS[2], 'ann')", f"k l{number}") for number in range(100)]
     replies = await limited.pipeline(*acquires, *[batch] * 20)
-    assert REJECTED in replies[:100]
+    assert LIMITED in replies[:100]
     assert replies[100:] == [[None, 1]] * 20
 
 
 async def test_command_that_exceeds_a_quota_with_one_key_acquires_none(servers: Servers) -> None:
     limited = await connect_with_new_key(servers, await servers.tenure(), held=2)
-    assert await limited.pipeline("MSETNX a 1 b 2 c 3", "EXISTS a b c", "MSETNX a 1 b 2") == [REJECTED, 0, 1]
+    assert await limited.pipeline("MSETNX a 1 b 2 c 3", "EXISTS a b c", "MSETNX a 1 b 2") == [LIMITED, 0, 1]
 
 
 async def test_ttl_above_max_ttl_is_an_error(servers: Servers, tenure: Tenure) -> None:
     limited = await connect_with_new_key(servers, tenure, max_ttl=600)
-    assert await limited.pipeline("SET k ann NX PX 600001", "SET k ann NX", "SETNX k ann") == [REJECTED] * 3
+    assert await limited.pipeline("SET k ann NX PX 600001", "SET k ann NX", "SETNX k ann") == [LIMITED] * 3
     assert await limited.call("SET k ann NX EX 600") == OK
     commands = ["EXPIRE k 601", "SET k ann XX", evaluation(lua.EXTEND, "k", "ann", 600_001)]
-    assert await limited.pipeline(*commands) == [REJECTED] * 3
+    assert await limited.pipeline(*commands) == [LIMITED] * 3
     assert 0 < await limited.call("TTL k") <= 600
 
 

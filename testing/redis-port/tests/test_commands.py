@@ -7,7 +7,7 @@ import pytest
 
 import lua
 from harness.waiting import wait_until
-from resp import OK, REJECTED, AnyError, Client, Command, Error, connect, evaluation
+from resp import LIMITED, OK, REJECTED, AnyError, Client, Command, Error, connect, evaluation
 from servers import Servers, Tenure
 
 DAY = 86_400
@@ -184,9 +184,9 @@ async def test_ttl_below_the_minimum_becomes_100_ms(client: Client) -> None:
 
 
 async def test_ttl_above_365_days_is_rejected(client: Client, tenure: Tenure) -> None:
-    assert await client.call("SET k ann NX EX", 365 * DAY + 1) == REJECTED
+    assert await client.call("SET k ann NX EX", 365 * DAY + 1) == LIMITED
     assert await client.call("SET k ann NX EX", 365 * DAY) == OK
-    assert await client.call("PEXPIRE k", 365 * DAY * 1000 + 1) == REJECTED
+    assert await client.call("PEXPIRE k", 365 * DAY * 1000 + 1) == LIMITED
     assert await client.call("EXPIRE k", 2**63 - 1) == AnyError("ERR")
     assert await hours_left(client, "k") == 365 * 24
     assert await client.call("SETNX forever ann") == 1
@@ -220,7 +220,7 @@ async def test_values_are_any_bytes_up_to_the_limit(client: Client) -> None:
         replies = await client.pipeline(("SETNX k", value), "GET k", evaluation(lua.RELEASE, "k", value))
         assert replies == [1, value.decode("latin-1"), 1]
     for value in [b"v" * 1019, b"%" * 340, b"\n" * 340]:
-        assert await client.pipeline(("SETNX k", value), "EXISTS k") == [REJECTED, 0]
+        assert await client.pipeline(("SETNX k", value), "EXISTS k") == [LIMITED, 0]
 
 
 async def test_keys_are_any_bytes(client: Client, tenure: Tenure) -> None:
@@ -288,7 +288,7 @@ async def test_rejected_transaction_changes_nothing(client: Client) -> None:
     ]
     for rest in rests:
         *_, reply = await client.pipeline("MULTI", "SETNX k ann", *rest, "EXEC")
-        assert reply in (REJECTED, AnyError("EXECABORT", "Tenure"))
+        assert reply in (LIMITED, REJECTED, AnyError("EXECABORT", "Tenure"))
         assert await client.call("EXISTS k l") == 0
 
 
@@ -297,7 +297,7 @@ async def test_deletion_has_at_most_32000_keys_and_other_commands_2047(client: C
     keys = [f"k{number}" for number in range(32_001)]
     for verb in ["DEL", "UNLINK"]:
         assert await client.pipeline("MSETNX k1 ann k2046 ann", ("EXISTS", *keys[:2047])) == [1, 2]
-        assert await client.pipeline((verb, *keys), (verb, *keys[1:])) == [REJECTED, 2]
+        assert await client.pipeline((verb, *keys), (verb, *keys[1:])) == [LIMITED, 2]
 
 
 async def test_unknown_option_is_a_syntax_error(client: Client) -> None:

@@ -15,6 +15,7 @@ from harness.waiting import wait_until
 from machine_stalls import repeat_after_stall
 from resp import (
     CLOSED,
+    LIMITED,
     OK,
     PONG,
     REJECTED,
@@ -122,7 +123,8 @@ async def test_malformed_input_ends_only_its_connection(servers: Servers, tenure
     for malformed in [*lengths, b"*1\r\n:1\r\n", b"*1\r\n*1\r\n$4\r\nPING\r\n", b"*1\r\n$4\r\nPINGPING\r\n"]:
         other = await connect(servers, tenure.port)
         other.writer.write(encode("GET k") + malformed)
-        assert [await other.receive() for _ in range(3)] == [None, AnyError("ERR"), CLOSED], malformed
+        error = LIMITED if malformed == b"*9999999999\r\n" else AnyError("ERR")
+        assert [await other.receive() for _ in range(3)] == [None, error, CLOSED], malformed
     assert await client.call("PING") == PONG
 
 
@@ -141,7 +143,7 @@ async def test_command_has_limits_of_arguments_and_bytes(servers: Servers, tenur
     assert await client.run("return #ARGV", "", *["a"] * 65_533) == 65_533
     assert await client.call("ECHO", "a" * 255 * KIB) == "a" * 255 * KIB
     for command in [evaluation("return #ARGV", "", *["a"] * 65_534), "MGET" + " a" * 2048, ("ECHO", "a" * 256 * KIB)]:
-        assert await (await connect(servers, tenure.port)).pipeline(command) == [REJECTED]
+        assert await (await connect(servers, tenure.port)).pipeline(command) == [LIMITED]
 
 
 @on_the_log
@@ -150,7 +152,7 @@ async def test_command_has_at_most_4_kib_before_auth(servers: Servers, tenure: T
         client = await connect_anonymously(servers, tenure.port)
         assert await client.call("AUTH", "a" * 3 * KIB) == AnyError("WRONGPASS")
         client.writer.write(too_long)
-        assert [await client.receive(), await client.receive()] == [REJECTED, CLOSED]
+        assert [await client.receive(), await client.receive()] == [LIMITED, CLOSED]
     client = await connect_anonymously(servers, tenure.port)
     assert await client.pipeline(("AUTH", PASSWORD), ("ECHO", "a" * 8 * KIB)) == [OK, "a" * 8 * KIB]
 

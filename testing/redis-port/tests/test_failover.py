@@ -11,6 +11,7 @@ from harness.processes import HOST
 from harness.waiting import wait_until
 from resp import (
     CLOSED,
+    LIMITED,
     NOT_EXECUTED,
     OK,
     PONG,
@@ -41,7 +42,7 @@ async def wait_until_shortened(servers: Servers, port: int, command: str) -> obj
 
     async def attempt() -> list[object] | None:
         reply = await repeat_until_answered(servers, port, command)
-        return None if reply == REJECTED else [reply]
+        return None if reply == LIMITED else [reply]
 
     [reply] = await wait_until(f"a node executes {command}", attempt)
     return reply
@@ -112,7 +113,7 @@ async def is_round_completed(clients: list[Client], key: str, value: int) -> boo
     ]
     for client, command, expected in steps:
         [reply] = await client.pipeline(command)
-        if reply in (CLOSED, NOT_EXECUTED) or (command, reply) == (shortening, REJECTED):
+        if reply in (CLOSED, NOT_EXECUTED) or (command, reply) == (shortening, LIMITED):
             print(f"{command}: {reply}")
             return False
         assert reply in expected, command
@@ -144,7 +145,7 @@ async def test_lock_is_extended_but_not_shortened_while_a_node_holds_the_format_
     await tenure.cluster.start()
     await hold(servers, tenure.port, "k")
     assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 3600") == 1
-    assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 600") == REJECTED
+    assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 600") == LIMITED
     held.kill()
     held.arguments.remove("--format-version=2")
     held.spawn()

@@ -3,6 +3,8 @@
 import re
 import subprocess
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from datetime import timedelta
 
 import pytest
 
@@ -16,6 +18,7 @@ from library_scenarios import (
     scenarios_of,
 )
 from lock_libraries import (
+    LARAVEL,
     PYTHON,
     REDLOCK_4,
     REDLOCK_5,
@@ -24,7 +27,7 @@ from lock_libraries import (
     LibraryClient,
     settings,
 )
-from servers import Servers, Storage, Tenure
+from servers import MASTER_NAME, Servers, Storage, Tenure
 
 
 @pytest.mark.turns("library")
@@ -43,6 +46,17 @@ async def test_library_locks_on_tenure(servers: Servers, library: Library, stora
 @pytest.mark.also_beside
 async def test_library_locks_across_three_nodes(servers: Servers, library: Library) -> None:
     await run_scenarios_on_tenure(servers, library, await servers.three_nodes())
+
+
+@pytest.mark.turns("library")
+async def test_limit_is_an_error_that_the_library_does_not_retry(servers: Servers, library: Library) -> None:
+    await expect_error_for_limit(servers, await servers.tenure(), library)
+
+
+@pytest.mark.all_libraries
+async def test_limit_is_an_error_in_predis(servers: Servers) -> None:
+    tenure = await servers.tenure(arguments=[f"--redis-sentinel={MASTER_NAME}"])
+    await expect_error_for_limit(servers, tenure, replace(LARAVEL, error="ServerException"), MASTER_NAME)
 
 
 async def test_redlock_with_the_address_of_each_node_gets_no_lock(servers: Servers) -> None:
@@ -92,6 +106,14 @@ def run(command: Sequence[str], variables: Mapping[str, str]) -> subprocess.Comp
     )
     print(outcome.stdout, outcome.stderr)
     return outcome
+
+
+async def expect_error_for_limit(servers: Servers, tenure: Tenure, library: Library, master: str = "") -> None:
+    client = await LibraryClient.start(servers.cleanup, library, [tenure.port], master)
+    await client.warm_up()
+    reply = await client.ask(f"acquire {timedelta(days=366) // timedelta(milliseconds=1)} job")
+    assert re.match(rf"error \S*\b{library.error}\b", reply)
+    assert await tenure.metric("tenure_redis_rejections_total") == 1
 
 
 async def run_scenarios(servers: Servers, library: Library, ports: Sequence[int]) -> list[LibraryClient]:

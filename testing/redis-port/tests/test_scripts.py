@@ -6,7 +6,7 @@ import hashlib
 import pytest
 
 import lua
-from resp import OK, PONG, REJECTED, AnyError, Client, Status, connect, evaluation
+from resp import LIMITED, OK, PONG, REJECTED, AnyError, Client, Error, Status, connect, evaluation
 from servers import Servers, Tenure
 
 ACQUIRE_FIRST = "redis.call('set', KEYS[1], 'ann', 'nx') "
@@ -53,7 +53,7 @@ async def test_each_slot_of_a_limiter_gets_one_holder(servers: Servers, tenure: 
 async def test_select_is_rejected_while_a_node_can_ignore_it(servers: Servers) -> None:
     client = await connect(servers, (await servers.tenure(arguments=["--format-version=6"])).port)
     scripts = [f"redis.pcall('select', {database}) {lua.ACQUIRE}" for database in [1, 0]]
-    assert [await client.run(script, "k", "ann", 600_000) for script in scripts] == [REJECTED, 1]
+    assert [await client.run(script, "k", "ann", 600_000) for script in scripts] == [LIMITED, 1]
 
 
 async def test_repeated_unlock_counts_down_once(client: Client) -> None:
@@ -64,7 +64,7 @@ async def test_repeated_unlock_counts_down_once(client: Client) -> None:
     assert await client.run(lua.ENTER, "k", "ann", 600_000) == 1
     token = await client.call("TENURE.TOKEN k ann")
     assert [await client.run(lua.ENTER, "k", holder, 600_000) for holder in ["ann", "bob", "ann"]] == [2, 0, 3]
-    assert await client.pipeline("TENURE.TOKEN k ann", "HSETNX k bob 1") == [token, REJECTED]
+    assert await client.pipeline("TENURE.TOKEN k ann", "HSETNX k bob 1") == [token, LIMITED]
     replies = [await client.run(leave_once, f"k redisson_unlock_latch:{{k}}:{call}", "ann") for call in "aabbccd"]
     assert replies == [2, "repeated", 1, "repeated", 0, "repeated", None]
     assert await client.call("KEYS *") == []
@@ -91,7 +91,7 @@ async def test_watchdog_extends_the_locks_that_are_not_lost(client: Client, tenu
 @on_the_log
 async def test_script_has_at_most_32000_keys(client: Client) -> None:
     keys = [f"k{number}" for number in range(32_001)]
-    assert await client.run("return #KEYS", " ".join(keys)) == REJECTED
+    assert await client.run("return #KEYS", " ".join(keys)) == LIMITED
     assert await client.run("return #KEYS", " ".join(keys[1:])) == 32_000
     assert await client.run(lua.ACQUIRE, " ".join(keys[:600]), "ann", 600_000) == 600
     assert await client.run(lua.RELEASE_REMAINING, " ".join(keys[:700]), "ann") == 600
@@ -107,7 +107,7 @@ async def test_set_without_a_condition_needs_a_read_if_the_key_is_absent(client:
     for write in [*writes, "'mset', KEYS[1], ARGV[1]"]:
         blind = f"return redis.call({write})"
         after_read = f"redis.call('get', KEYS[1]) {blind}"
-        assert await client.run(blind, "k", "ann") == REJECTED
+        assert await client.run(blind, "k", "ann") == LIMITED
         assert [await client.run(after_read, "k", value) for value in ["ann", "ann", "bob"]] == [OK] * 3
         assert await client.run(blind, "k", "cid") == OK
         assert await client.call("DELIFEQ k cid") == 1
@@ -121,7 +121,7 @@ async def test_rejected_script_changes_nothing(client: Client) -> None:
         ["'setnx', 'undeclared', 'ann'"],
         ["'setnx', 'x', 'ann'", "'publish', 'x', 'ann'"],
     ]:
-        assert await client.run(" ".join(f"redis.call({call})" for call in calls), "a b c d x y") == REJECTED, calls
+        assert await client.run(" ".join(f"redis.call({call})" for call in calls), "a b c d x y") == LIMITED, calls
         assert await client.pipeline("TTL a", "TTL b", "TTL c", "TTL d", "EXISTS x y undeclared") == [-1] * 4 + [0]
     assert await client.call("TENURE.TOKEN a ann") == token
 
@@ -170,7 +170,7 @@ async def test_script_that_fails_changes_nothing(client: Client) -> None:
     ids=lambda greed: greed[:80],
 )
 async def test_greedy_script_fails_and_changes_nothing(client: Client, greed: str) -> None:
-    assert await client.run(ACQUIRE_FIRST + greed, "k") == AnyError("ERR")
+    assert await client.run(ACQUIRE_FIRST + greed, "k") in (LIMITED, REJECTED)
     assert await client.run(lua.ACQUIRE, "k", "bob", 600_000) == 1
 
 
@@ -181,8 +181,8 @@ async def test_script_within_the_limits_runs(client: Client) -> None:
     assert await client.run("return ARGV[1]", "", "a" * 16_000) == "a" * 16_000
     assert await client.run("return 1".ljust(16 * 1024)) == 1
     too_long = "return 1".ljust(16 * 1024 + 1)
-    assert [await client.run(too_long), await client.call("SCRIPT LOAD", too_long)] == [REJECTED] * 2
-    assert await client.run("while true do end") == REJECTED
+    assert [await client.run(too_long), await client.call("SCRIPT LOAD", too_long)] == [LIMITED] * 2
+    assert await client.run("while true do end") == LIMITED
 
 
 @on_the_log
@@ -195,9 +195,27 @@ async def test_only_the_listed_globals_exist(client: Client) -> None:
         "pcall xpcall coroutine collectgarbage getmetatable setmetatable rawset getfenv setfenv newproxy print cjson"
     )
     for name in [*f"{loading} {escapes}".split(), "math.random", "('').dump"]:
-        assert await client.run(f"return type({name})") == REJECTED, name
+        assert await client.run(f"return type({name})") == LIMITED, name
     assert await client.run("return ('abc'):sub(2)") == "bc"
     assert await client.call("EVAL", b"\x1bLuaQ\x00\x19\x93\r\n\x1a\n", 0) == AnyError("ERR")
+
+
+@on_the_log
+async def test_script_that_only_redis_can_run_gets_the_code_limit(servers: Servers, client: Client) -> None:
+    redis = await connect(servers, servers.redis().port)
+    acquire = "redis.call('set', KEYS[1], 'ann', 'nx', 'px', 600000)"
+    for script in [
+        f"#!lua\n{acquire}",
+        f"{acquire} redis.call('incr', KEYS[2])",
+        f"{acquire} cjson.encode({{}})",
+        f"{acquire} string.gsub('a', 'a', tostring)",
+        f"{acquire} string.find('a', string.rep('a', 257))",
+        f"{acquire} string.rep('', 2 ^ 23)",
+        f"{acquire} string.rep('ab', 2 ^ 22)",
+        f"{acquire} return string.rep('a', 2 ^ 15)",
+    ]:
+        assert not isinstance(await redis.run(script, "k n"), Error), script
+        assert await client.run(script, "k n") == LIMITED, script
 
 
 @on_the_log
@@ -221,7 +239,7 @@ async def test_script_sees_nothing_of_earlier_runs(client: Client) -> None:
         await client.run(change, "k", "secret")
         assert await client.run(probe) == ["function"] * 3 + [0, 0, "c"], change
         for name in ["left", "redis.left", "redis[1]", "string[1]", "redis.status_reply('OK').left"]:
-            assert await client.run(f"return {name}") in (None, AnyError("ERR")), (change, name)
+            assert await client.run(f"return {name}") in (None, LIMITED), (change, name)
     assert await client.run("left = 1") == AnyError("ERR")
 
 
@@ -237,7 +255,7 @@ async def test_pcall_returns_only_errors_that_redis_has(client: Client) -> None:
         "'set', KEYS[1], 'v', 'nx', 'ex', 40000000",
         "'setnx', KEYS[1], ARGV[1]",
     ]:
-        assert await client.run(f"redis.pcall({call}) return 1", "k", "v" * 2000) == REJECTED, call
+        assert await client.run(f"redis.pcall({call}) return 1", "k", "v" * 2000) == LIMITED, call
 
 
 @on_the_log

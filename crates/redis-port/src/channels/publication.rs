@@ -40,7 +40,8 @@ impl Publication {
             return Err(Error::limit(format_args!(
                 "a message and its channel name together must have at most {} KiB",
                 BYTES_MAX >> 10
-            )));
+            ))
+            .generic());
         }
         if is_sentinel_channel(channel) {
             return Err(Error::forbidden(

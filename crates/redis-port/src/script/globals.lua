@@ -2,7 +2,7 @@
 -- so no run leaves anything to the next one. Scripts have no `pcall`: an error, and so a limit, always ends them.
 --
 -- No limit can end a function that is written in C. So those that could run for long check their arguments first.
-local call, protected_call, sha1, words_max = ...
+local call, protected_call, sha1, words_max, refusal_mark = ...
 
 local INDEX_MAX = 2 ^ 22
 -- Matching recurses once for each item of a pattern.
@@ -11,11 +11,16 @@ local MATCH_STEPS_MAX = 5e7
 
 local views = {}
 
+-- Like `error`, for what Redis may execute.
+local function refuse(text, level)
+  error(refusal_mark .. text, level + 1)
+end
+
 -- Reading an unknown member is an error, because Redis may have it. It has none of those in `absent`.
 local function read_only(name, members, absent)
   local missing = function(_, key)
     if not (absent and absent[key]) then
-      error(name .. tostring(key) .. " is not available", 2)
+      refuse(name .. tostring(key) .. " is not available", 2)
     end
   end
   local view = setmetatable({}, {
@@ -39,7 +44,7 @@ end
 local function bounded(command)
   return function(...)
     if select("#", ...) > words_max then
-      error("a command has too many arguments", 2)
+      refuse("a command has too many arguments", 2)
     end
     return command(...)
   end
@@ -57,7 +62,7 @@ end
 
 local function index(number)
   if not (math.abs(number) <= INDEX_MAX) then
-    error("an index or count is above " .. INDEX_MAX, 3)
+    refuse("an index or count is above " .. INDEX_MAX, 3)
   end
   return number
 end
@@ -101,7 +106,7 @@ local function check_match(text, pattern, replacement_bytes)
     steps = steps * (string.len(text) + part) / part
   end
   if string.len(pattern) > PATTERN_BYTES_MAX or steps > MATCH_STEPS_MAX then
-    error("a pattern is too complex for a text of this length", 3)
+    refuse("a pattern is too complex for a text of this length", 3)
   end
 end
 
@@ -134,7 +139,9 @@ end
 
 -- A function as the replacement could nest calls, each with a large buffer on the stack of the thread.
 function strings.gsub(text, pattern, replacement, count)
-  assert(type(replacement) ~= "function", "string.gsub with a function is not available")
+  if type(replacement) == "function" then
+    refuse("string.gsub with a function is not available", 2)
+  end
   check_match(text, pattern, type(replacement) == "table" and 0 or string.len(replacement))
   return string.gsub(text, pattern, replacement, count)
 end

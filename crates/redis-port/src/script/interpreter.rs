@@ -28,6 +28,8 @@ const MEMORY_BYTES_MAX: usize = 4 << 20;
 const GARBAGE_BYTES_MAX: usize = 64 << 10;
 /// Compiled scripts of a thread. Programs have a handful.
 const COMPILED_MAX: usize = 128;
+/// Stands in the errors of `globals.lua` that Redis may not have.
+const REFUSAL_MARK: &str = "[refused]";
 
 thread_local! {
     static INTERPRETER: RefCell<Interpreter> =
@@ -104,7 +106,7 @@ impl Interpreter {
         let sha1 = lua.create_function(|lua, text: mlua::LuaString| {
             lua.create_string(hash_of(&text.as_bytes()))
         })?;
-        let arguments = (call, protected_call, sha1, WORDS_MAX);
+        let arguments = (call, protected_call, sha1, WORDS_MAX, REFUSAL_MARK);
         let (globals, variables) =
             lua.load(include_str!("globals.lua")).set_name("=globals").call(arguments)?;
         let checked = run.clone();
@@ -213,7 +215,10 @@ fn failure(error: mlua::Error) -> Error {
         mlua::Error::CallbackError { cause, .. } => failure(mlua::Error::clone(&cause)),
         // Further lines are the stack.
         other => {
-            Error::script(shown(other.to_string().lines().next().unwrap_or_default().as_bytes()))
+            let text = other.to_string();
+            let line = text.lines().next().unwrap_or_default();
+            let error = Error::script(shown(line.replacen(REFUSAL_MARK, "", 1).as_bytes()));
+            if line.contains(REFUSAL_MARK) { error } else { error.generic() }
         }
     }
 }

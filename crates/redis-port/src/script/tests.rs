@@ -55,7 +55,7 @@ fn pcall_catches_only_what_redis_rejects_too() {
 fn unknown_command_in_a_script_is_not_reported_like_an_unknown_eval() {
     for command in ["incr", "zcard"] {
         let error = run(format!("redis.call('{command}', KEYS[2])")).unwrap_err();
-        assert!(error.text().unwrap().starts_with("ERR the script calls"), "{error:?}");
+        assert!(error.text().unwrap().starts_with("LIMIT the script calls"), "{error:?}");
     }
 }
 

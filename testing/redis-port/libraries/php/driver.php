@@ -26,7 +26,7 @@ function serve(object $driver): void
         try {
             echo $driver->{$words[0]}(...array_slice($words, 1)), "\n";
         } catch (Exception $error) {
-            echo "error {$error->getMessage()} {$error->getPrevious()?->getMessage()}\n";
+            echo 'error ', $error::class, " {$error->getMessage()} {$error->getPrevious()?->getMessage()}\n";
         }
     }
 }

@@ -46,5 +46,5 @@ driver = Driver.new
 $stdin.each_line do |line|
   puts driver.public_send(*line.split)
 rescue Redis::BaseError => e
-  puts "error #{e.message}"
+  puts "error #{e.class} #{e.message}"
 end

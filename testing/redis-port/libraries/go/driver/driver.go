@@ -3,6 +3,7 @@ package driver
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -73,7 +74,9 @@ func parseTTL(text string) time.Duration {
 func reply(ok bool, err error, success, refusal string) {
 	switch {
 	case err != nil:
-		fmt.Printf("error %q\n", err)
+		var cause redis.Error
+		errors.As(err, &cause)
+		fmt.Printf("error %T %q\n", cause, err)
 	case ok:
 		fmt.Println(success)
 	default:
