@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use tempfile::NamedTempFile;
+use tenure_store::redaction::without_passwords;
 
 use crate::failure::{Exit, Failure};
 
@@ -50,7 +51,8 @@ impl PendingFile {
 }
 
 pub(crate) fn cannot_write(file: &Path, error: &io::Error) -> Failure {
-    Failure::new(Exit::Given(74), format!("cannot write {}: {error}", file.display()))
+    let file = without_passwords(&file.to_string_lossy());
+    Failure::new(Exit::Given(74), format!("cannot write {file}: {error}"))
 }
 
 fn directory(file: &Path) -> &Path {

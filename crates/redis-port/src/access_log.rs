@@ -62,7 +62,8 @@ impl Drop for AccessLine {
     }
 }
 
-fn shown_word(word: &[u8]) -> String {
+/// The name of a command or an error, unless it may be an API key.
+pub(crate) fn shown_word(word: &[u8]) -> String {
     let word = if word.len() <= WORD_BYTES_MAX { word } else { b"***" };
     word.to_ascii_uppercase().escape_ascii().to_string()
 }

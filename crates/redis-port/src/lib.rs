@@ -206,11 +206,12 @@ impl Port {
 
     /// Logs the first rejection of each kind, because cache layers hide errors.
     fn log_rejection(&self, reason: Reason, command: &[u8], text: &str) {
-        let command = error::shown(command).to_uppercase();
+        let (sent, command) = (error::shown(command), access_log::shown_word(command));
         let mut kinds = self.logged_kinds.lock();
         if kinds.len() < LOGGED_KINDS_MAX && kinds.insert((reason, command.clone())) {
             let reason = reason.as_str();
-            tracing::warn!(event = "redis_command_rejected", reason, command, reply = text);
+            let reply = text.replace(&format!("'{sent}'"), &format!("'{command}'"));
+            tracing::warn!(event = "redis_command_rejected", reason, command, reply);
         }
     }
 }

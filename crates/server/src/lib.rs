@@ -49,6 +49,7 @@ mod notify;
 mod openapi;
 mod opened_sessions;
 mod peer_transport;
+mod redaction;
 mod request_kind;
 mod restore;
 mod routes;

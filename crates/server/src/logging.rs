@@ -7,6 +7,7 @@ mod writer;
 use std::io::{IsTerminal, stderr};
 use std::sync::OnceLock;
 
+use tenure_store::redaction::shown_value;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt;
 use tracing_subscriber::layer::SubscriberExt;
@@ -90,6 +91,7 @@ fn is_directive(text: &str) -> bool {
 
 /// A plain level applies to Tenure's own crates; libraries only log warnings.
 fn filter(level: &str) -> Result<Targets, String> {
+    let shown = shown_value(level);
     let directives = if LEVELS.contains(&level) {
         // openraft logs at each heartbeat that a node does not respond. What matters of it is logged by `tenure_log`.
         // sqlx logs a malformed line of the password file.
@@ -101,14 +103,14 @@ fn filter(level: &str) -> Result<Targets, String> {
         // `Targets` accepts any word as a target, and then nothing would be logged.
         if !level.split(',').all(is_directive) {
             return Err(format!(
-                "`{level}` is neither a level (error, warn, info, debug, trace, off) nor a list such as \
+                "`{shown}` is neither a level (error, warn, info, debug, trace, off) nor a list such as \
                  `info,tenure_log=debug`"
             ));
         }
         level.split(',').map(str::trim).collect::<Vec<_>>().join(",")
     };
     directives.parse().map_err(|error| {
-        format!("`{level}` is neither a level (info, debug …) nor a filter: {error}")
+        format!("`{shown}` is neither a level (info, debug …) nor a filter: {error}")
     })
 }
 

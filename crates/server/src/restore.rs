@@ -3,12 +3,13 @@
 use std::path::Path;
 
 use tenure_log::{Backup, RestoreError, Restored};
+use tenure_store::redaction::without_passwords;
 
 use crate::serve::{Exit, StartError};
 
 /// Why a backup was not restored, or is invalid.
 #[derive(Debug, thiserror::Error)]
-#[error(transparent)]
+#[error("{}", without_passwords(&.0.to_string()))]
 pub struct RestoreFailed(#[from] RestoreError);
 
 impl RestoreFailed {

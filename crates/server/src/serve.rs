@@ -16,6 +16,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_log::OpenError;
+use tenure_store::redaction::without_passwords;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tokio_util::sync::CancellationToken;
@@ -82,7 +83,7 @@ pub enum StartError {
         error: std::io::Error,
     },
     /// The log cannot be opened.
-    #[error("{0}{advice}", advice = recovery_advice(.0))]
+    #[error("{}{}", without_passwords(&.0.to_string()), recovery_advice(.0))]
     Log(#[from] OpenError),
     /// The database cannot be used.
     #[error(transparent)]

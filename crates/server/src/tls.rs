@@ -14,6 +14,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{InconsistentKeys, RootCertStore, ServerConfig};
+use tenure_store::redaction::shown_file;
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate, X509Version};
 
@@ -65,7 +66,7 @@ pub enum TlsError {
     /// A file cannot be read.
     #[error("cannot read {}: {error}", path.display())]
     Unreadable {
-        /// The file.
+        /// The file. `…` replaces a part that may be a secret.
         path: PathBuf,
         /// Why.
         error: io::Error,
@@ -234,7 +235,7 @@ fn in_words(error: &pem::Error) -> String {
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
     let bytes =
-        read_bytes(path).map_err(|error| TlsError::Unreadable { path: path.to_owned(), error })?;
+        read_bytes(path).map_err(|error| TlsError::Unreadable { path: shown_file(path), error })?;
     let text = String::from_utf8_lossy(&bytes);
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(TlsError::Encrypted { path: path.to_owned() });
@@ -324,7 +325,7 @@ fn warnings(certificate: &CertificateDer<'_>, now: ASN1Time) -> Vec<String> {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let bytes =
-        read_bytes(path).map_err(|error| TlsError::Unreadable { path: path.to_owned(), error })?;
+        read_bytes(path).map_err(|error| TlsError::Unreadable { path: shown_file(path), error })?;
     let chain = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|error| TlsError::Pem { path: path.to_owned(), error })?;
     if chain.is_empty() { Err(TlsError::Empty { path: path.to_owned() }) } else { Ok(chain) }

@@ -39,6 +39,8 @@ mod limits;
 mod long_timer;
 mod paths;
 mod position;
+#[doc(hidden)]
+pub mod redaction;
 mod revision;
 mod store;
 mod tls_demands;

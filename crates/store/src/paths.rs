@@ -8,6 +8,7 @@ use std::path::{Component, Path, PathBuf};
 
 use percent_encoding::percent_decode_str;
 
+use crate::redaction::{HIDDEN, shown_value, without_passwords};
 use crate::url::{BadUrl, StoreUrl};
 use crate::url_aliases::is_file_alias;
 
@@ -29,7 +30,7 @@ pub struct PathResolver {
 
 /// It is not clear where the data is. The message says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
+#[error("{}", without_passwords(.0))]
 pub struct UnclearPath(String);
 
 impl PathResolver {
@@ -84,7 +85,7 @@ impl PathResolver {
     /// The full path of a file or directory that is created if it is missing.
     ///
     /// # Errors
-    /// Both places have data, or a directory would get a name such as `~ann` or `$HOME`.
+    /// Both places have data, or a directory would get a name such as `~ann`, `$HOME` or `postgres:`.
     pub fn data(
         &mut self,
         written: &Path,
@@ -109,7 +110,21 @@ impl PathResolver {
                 "variables are not expanded in `{text}`: write ~ for the home directory, or the full path, or \
                  ./{text} for a name that begins with $"
             ))),
-            (false, _) => Ok(full),
+            (false, _) => self.reject_url(written).map(|()| full),
+        }
+    }
+
+    /// Checks the path of a file or directory that is created if it is missing.
+    ///
+    /// # Errors
+    /// It contains `://`, and nothing of that name exists.
+    pub fn reject_url(&self, written: &Path) -> Result<(), UnclearPath> {
+        match written.to_string_lossy().split_once("://") {
+            Some((scheme, _)) if !self.full(written).exists() => Err(UnclearPath(format!(
+                "`{}://{HIDDEN}` is a URL, but a path is needed",
+                shown_value(scheme)
+            ))),
+            _ => Ok(()),
         }
     }
 
@@ -142,12 +157,12 @@ impl PathResolver {
 
     /// What the operator should correct, one sentence each.
     pub fn into_warnings(self) -> Vec<String> {
-        self.warnings
+        self.warnings.iter().map(|warning| without_passwords(warning)).collect()
     }
 
     /// Logs these warnings (`path_warning`).
     pub fn log_warnings(self) {
-        for notice in self.warnings {
+        for notice in self.into_warnings() {
             tracing::warn!(event = "path_warning", notice);
         }
     }

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::redaction::{HIDDEN, without_passwords};
+
 /// Why a database URL is invalid. The message suggests a correction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadUrl {
@@ -88,7 +90,7 @@ fn bracketed(host: &str) -> Cow<'_, str> {
 impl fmt::Display for StoreUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.hosts.is_empty() {
-            return write!(f, "{}:{}", self.driver, self.path);
+            return write!(f, "{}:{}", self.driver, without_passwords(&self.path));
         }
         write!(f, "{}://", self.driver)?;
         if let Some(user) = &self.user
@@ -103,7 +105,8 @@ impl fmt::Display for StoreUrl {
                 write!(f, ":{port}")?;
             }
         }
-        write!(f, "/{}", self.path)
+        // A password that contains both `@` and `/` ends in the path.
+        write!(f, "/{}", if self.path.contains('@') { HIDDEN } else { &self.path })
     }
 }
 

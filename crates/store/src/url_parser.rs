@@ -14,6 +14,7 @@ use percent_encoding::percent_decode_str;
 
 use self::translation::{add_libpq_variables, translate_options};
 use crate::encryption::Encryption;
+use crate::redaction::shown_value;
 use crate::tls_demands::{Environment, variable};
 use crate::url_aliases::{TLS_SCHEMES, driver_of_scheme};
 use crate::{BadUrl, DATABASE_DRIVERS, DRIVERS, StoreUrl, find_driver};
@@ -157,6 +158,7 @@ fn replace_hosts(url: &mut StoreUrl) -> Result<(), BadUrl> {
 
 /// Reads the text before the `?`. Also returns its scheme.
 fn read_base(text: &str) -> Result<(String, StoreUrl), BadUrl> {
+    reject_misplaced_password(text)?;
     let (scheme, rest) = text.split_once(':').unwrap_or((text, ""));
     if scheme.contains(['=', '@']) {
         // The error does not show it: it may be a list of settings with a password.
@@ -166,7 +168,7 @@ fn read_base(text: &str) -> Result<(String, StoreUrl), BadUrl> {
     let scheme = scheme.to_ascii_lowercase();
     let driver = driver_of_scheme(&scheme).to_owned();
     if find_driver(&driver).is_none() {
-        return Err(BadUrl::Driver { driver });
+        return Err(BadUrl::Driver { driver: shown_value(&driver).to_owned() });
     }
     let (hosts, path, options) = (Vec::new(), String::new(), BTreeMap::new());
     let mut url = StoreUrl { driver, user: None, password: None, hosts, path, options };
@@ -177,6 +179,10 @@ fn read_base(text: &str) -> Result<(String, StoreUrl), BadUrl> {
             read_location(&rest.replace(&format!(",{scheme}://{login}"), ","), &mut url)?;
         }
         Some(rest) => read_location(rest, &mut url)?,
+        None if url.driver != "sqlite" && rest.contains('@') => {
+            let why = "must be followed by `://`".into();
+            return Err(BadUrl::Part { part: "the scheme", why });
+        }
         None => url.path = decode("the path", rest)?,
     }
     Ok((scheme, url))
@@ -232,6 +238,10 @@ fn read_host(text: &str) -> Result<(String, Option<u16>), BadUrl> {
         let why = "must not contain a `=` (write options after a `?`)".into();
         return Err(BadUrl::Part { part: "the host", why });
     }
+    if host.contains(':') && host.contains("%40") {
+        let why = "must follow the password after an `@`, not after `%40`".into();
+        return Err(BadUrl::Part { part: "the host", why });
+    }
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
     Ok((decode("the host", bare)?, port.map(read_port).transpose()?))
 }
@@ -246,6 +256,7 @@ fn read_port(text: &str) -> Result<u16, BadUrl> {
 fn read_options(text: &str) -> Result<Vec<(String, String)>, BadUrl> {
     let mut options = Vec::new();
     for pair in text.split('&').filter(|pair| !pair.is_empty()) {
+        reject_misplaced_password(pair)?;
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let (name, value) = (decode("an option", name)?, decode("an option", value)?);
         if name.contains('@') {
@@ -256,6 +267,15 @@ fn read_options(text: &str) -> Result<Vec<(String, String)>, BadUrl> {
         options.push((name, value));
     }
     Ok(options)
+}
+
+/// After the wrong separator, a password would be a part of the path or of another option, which messages show.
+fn reject_misplaced_password(text: &str) -> Result<(), BadUrl> {
+    if ["&password=", ";password=", "?password="].iter().any(|option| text.contains(option)) {
+        let why = "must follow a `?` if it is the first option, and otherwise a `&`".into();
+        return Err(BadUrl::Part { part: "the option `password`", why });
+    }
+    Ok(())
 }
 
 fn decode(part: &'static str, text: &str) -> Result<String, BadUrl> {

@@ -25,6 +25,7 @@ use std::time::Duration;
 use serde::Deserialize;
 #[cfg(feature = "log")]
 use tenure_log::has_log;
+use tenure_store::redaction::{shown_file, without_value};
 use tenure_store::{PathResolver, UnclearPath};
 
 /// The URL of a server on this machine with default settings.
@@ -33,6 +34,9 @@ pub const DEFAULT_URL: &str = "http://127.0.0.1:7420";
 pub const DEFAULT_DATA: &str = "./tenure-data";
 /// The name of the file with that key.
 pub const KEY_FILE: &str = "api-key";
+/// The settings of the file with an API key, for messages.
+const KEY_FILE_SETTINGS: &str =
+    "TENURE_API_KEY_FILE, --api-key-file, or api_key_file in client.toml";
 /// Largest configuration or key file.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
 /// Editors and shells of Windows write this before text.
@@ -133,9 +137,9 @@ impl fmt::Debug for Settings {
         f.debug_struct("Settings")
             .field("url", &self.url.as_deref().map(crate::internal::url::redacted))
             .field("api_key", &self.api_key)
-            .field("ca", &self.ca)
-            .field("cert", &self.cert)
-            .field("key", &self.key)
+            .field("ca", &self.ca.as_deref().map(shown_file))
+            .field("cert", &self.cert.as_deref().map(shown_file))
+            .field("key", &self.key.as_deref().map(shown_file))
             .field("connect_timeout", &self.connect_timeout)
             .finish()
     }
@@ -147,7 +151,7 @@ pub enum ConfigError {
     /// A file cannot be read.
     #[error("cannot read {}: {error}", path.display())]
     Unreadable {
-        /// The file.
+        /// The file. `…` replaces a part that may be a secret.
         path: PathBuf,
         /// The reason.
         error: std::io::Error,
@@ -287,7 +291,15 @@ pub fn shown(url: &str) -> String {
 /// Reads a key from the first line of a file that is not empty.
 pub fn read_key_file(path: &Path) -> Result<ApiKey, ConfigError> {
     let path = full_path(path);
-    let key = ApiKey::parse(&read(&path)?).map_err(|why| wrong(&path, &format!("it {why}")))?;
+    let text = read(&path).map_err(|error| match error {
+        ConfigError::Unreadable { path, error } => {
+            let why = format!("{error} (check {KEY_FILE_SETTINGS})");
+            let error = std::io::Error::new(error.kind(), why);
+            ConfigError::Unreadable { path: shown_file(&path), error }
+        }
+        other => other,
+    })?;
+    let key = ApiKey::parse(&text).map_err(|why| wrong(&path, &format!("it {why}")))?;
     Ok(ApiKey { file: Some(path), ..key })
 }
 
@@ -357,13 +369,14 @@ fn from_file(path: &Path, text: &str, given: &Settings) -> Result<FoundSettings,
 
 /// The parser's message with the number of the line. The line itself may contain the key.
 fn with_line(text: &str, error: &toml::de::Error) -> String {
+    let message = without_value(error.message());
     match error.span().and_then(|span| text.get(..span.start)) {
         Some(before) => {
             let index = before.matches('\n').count();
             let hint = text.lines().nth(index).and_then(tenure_core::confusable_hint);
-            format!("line {}: {}{}", index + 1, error.message(), hint.unwrap_or_default())
+            format!("line {}: {message}{}", index + 1, hint.unwrap_or_default())
         }
-        None => error.message().to_owned(),
+        None => message,
     }
 }
 

@@ -7,6 +7,7 @@ use clap::{Args, Command, CommandFactory};
 use clap_mangen::Man;
 
 use super::CommandLine;
+use crate::connection::resolve_paths;
 use crate::failure::{Exit, Failure};
 
 /// Write a manual page for each command into a directory
@@ -20,6 +21,7 @@ pub(crate) struct ManPagesArgs {
 
 /// Writes them.
 pub(crate) fn run(ManPagesArgs { directory }: &ManPagesArgs) -> Result<(), Failure> {
+    resolve_paths(|paths| paths.reject_url(directory))?;
     let mut program = CommandLine::command().disable_help_subcommand(true);
     program.build();
     let written = std::fs::create_dir_all(directory).and_then(|()| write(&program, directory));

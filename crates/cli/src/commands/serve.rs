@@ -1,7 +1,7 @@
 //! `tenure serve`: the server.
 
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::builder::FalseyValueParser;
@@ -9,6 +9,7 @@ use clap::{ArgAction, Args};
 use serde_json::{Value, json};
 use tenure_server::{ApiKey, Config, ConfigError, Listen, Overrides, StoreText, TlsFiles};
 use tenure_store::StoreUrl;
+use tenure_store::redaction::{HIDDEN, shown_file, without_passwords};
 use tokio::runtime::Builder;
 
 use crate::arguments::Global;
@@ -368,6 +369,7 @@ fn show(config: &Config, out: &Output) -> Result<(), Failure> {
         let is_setting = match name {
             "file" | "keys" | "api-key" => false,
             "cluster.peer_secret" => false,
+            "backend.store" | "backend.data" if value.contains(HIDDEN) => false,
             "backend.store" => config.store.as_ref().is_none_or(|url| !has_secret(url)),
             "limits.connections_per_address" => config.connections.loopback_too,
             _ => true,
@@ -400,6 +402,7 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
     let (zmq, cluster) = (config.zmq.as_ref(), config.cluster.as_ref());
     let secret_file = cluster.map(|cluster| cluster.secret_file.as_ref());
     let accepted = cluster.and_then(|cluster| cluster.accepted_secret.as_ref());
+    let data = without_passwords(&config.data.to_string_lossy());
     let tls = |file: fn(&TlsFiles) -> Option<&PathBuf>| json!(tls.as_ref().and_then(file));
     vec![
         ("file", json!(config.file)),
@@ -419,7 +422,7 @@ fn used(config: &Config, span: fn(Duration) -> String) -> Vec<(&'static str, Val
         ("backend.store", json!(config.store.as_ref().map(without_secrets))),
         ("backend.epoch", json!(config.epoch)),
         ("backend.format_version", json!(config.format_version)),
-        ("backend.data", unless_database(config, json!(config.data))),
+        ("backend.data", unless_database(config, json!(data))),
         ("backend.durability", unless_database(config, json!(settings.durability.as_str()))),
         ("cluster.node_id", json!(cluster.map(|cluster| cluster.node))),
         ("cluster.peer_listen", json!(cluster.map(|cluster| cluster.listen))),
@@ -478,8 +481,12 @@ fn is_secret(option: &str) -> bool {
 fn without_secrets(url: &StoreUrl) -> String {
     let encoded = |text: &str| text.replace('%', "%25").replace('?', "%3F").replace('&', "%26");
     let options = url.options.iter().filter(|(name, _)| !is_secret(name));
-    let options: Vec<_> =
-        options.map(|(name, value)| format!("{name}={}", encoded(value))).collect();
+    // The options that name a file have its full path.
+    let shown = |value: &str| match Path::new(value) {
+        file if file.is_absolute() => encoded(&shown_file(file).to_string_lossy()),
+        _ => encoded(value),
+    };
+    let options: Vec<_> = options.map(|(name, value)| format!("{name}={}", shown(value))).collect();
     let base = StoreUrl { path: encoded(&url.path), ..url.clone() };
     if options.is_empty() { base.to_string() } else { format!("{base}?{}", options.join("&")) }
 }

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use clap::builder::Styles;
 use clap::error::ContextKind;
 use clap::{Arg, Args, Command, Subcommand};
+use tenure_store::redaction::shown_value;
 
 use crate::arguments::Global;
 use crate::output;
@@ -99,7 +100,13 @@ pub(crate) fn format_error(error: &clap::Error) -> String {
             "unrecognized subcommand '{word}'\n  tip: 'release' ends your own grant, 'break' that of another client"
         );
     }
-    let text = error.render().to_string();
+    let mut text = error.render().to_string();
+    for kind in [ContextKind::InvalidValue, ContextKind::InvalidArg, ContextKind::InvalidSubcommand]
+    {
+        if let Some(written) = error.get(kind).map(ToString::to_string) {
+            text = text.replace(&written, shown_value(&written));
+        }
+    }
     let text = text.strip_prefix("error: ").unwrap_or(&text);
     let lines = text.lines().filter(|line| !line.trim().is_empty()).map(output::clean);
     lines.collect::<Vec<_>>().join("\n")

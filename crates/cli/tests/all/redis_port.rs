@@ -51,3 +51,12 @@ fn two_servers_share_redis_locks_over_each_database() {
         eventually("the shortened lock expires", || other.ask("SETNX deploy eve") == ":1");
     }
 }
+
+#[test]
+fn a_key_that_is_sent_as_a_command_is_not_logged() {
+    let mut port = Port::start("memory:");
+    assert!(port.ask(SHARED_KEY).contains("unknown command"));
+    eventually("it is logged", || port.0.log().contains("redis_command_rejected"));
+    let log = port.0.log().to_lowercase();
+    assert!(!log.contains(&SHARED_KEY.to_lowercase()), "{log}");
+}

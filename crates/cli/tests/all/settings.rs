@@ -162,6 +162,70 @@ fn certificate_errors_of_a_server_name_the_path_and_the_setting() {
 }
 
 #[test]
+fn a_secret_in_the_wrong_setting_is_not_printed() {
+    const PEM: &str =
+        "-----BEGIN PRIVATE KEY-----\nMIGHAgEAMBMGByqGSM49hush\n-----END PRIVATE KEY-----";
+    const GENERATED: &str = "tenure-hushAbcdefghijklmnopqrstuvwxyz01";
+    const URL: &str = "postgres://app:hush@127.0.0.1:1/app";
+    let node = "serve --check --node-id=1 --peer-listen=127.0.0.1:1 --peers=1=127.0.0.1:1";
+    let guard = "guard http --listen=127.0.0.1:0";
+    let home = Home::new();
+    home.write("work/wrong.toml", "keys = \"hush\"");
+    let refuse = |command: &mut Command, hint: &str| {
+        let done = run(command);
+        assert_ne!(done.code, 0, "{command:?}");
+        assert_has(&done.stderr, hint);
+        assert!(!done.stderr.contains("hush"), "{}", done.stderr);
+    };
+    for (line, secret, hint) in [
+        ("ls --url=https://127.0.0.1:1 --cert=/dev/null --key=", PEM, "TENURE_KEY"),
+        ("ls --api-key-file=", "hush-is-a-chosen-key", "TENURE_API_KEY_FILE"),
+        ("ls --url=", GENERATED, "must begin with"),
+        ("ls --url=http://app:", "hush/x@127.0.0.1:1", "port"),
+        ("ls --url=nats://127.0.0.1:1?credentials=", GENERATED, "`credentials`"),
+        ("ls --url=file:", URL, "a path is needed"),
+        ("ls --url=sqlite:", URL, "a path is needed"),
+        ("ls --key ", PEM, "unexpected argument"),
+        ("serve --check --data=", URL, "--store"),
+        ("serve --check --api-key-file=", GENERATED, "--api-key-file"),
+        ("serve --check --tls-key=/dev/null --tls-cert=", PEM, "--tls-cert"),
+        ("serve --check --listen=", URL, "not an address"),
+        ("serve --check --epoch=", GENERATED, "--epoch"),
+        ("serve --check --config=", "wrong.toml", "`keys`: invalid type: string, expected"),
+        ("serve --check --store=", "postgres:/app:hush@db/app", "`://`"),
+        ("serve --check --store=", "postgres://app:hush%40db:5432/app", "`@`"),
+        ("serve --check --store=", "postgres://db/app&password=hush", "`?`"),
+        (&format!("{node} --peer-secret-file="), GENERATED, "peer_secret_file"),
+        ("cluster restore backup --data=", URL, "a path is needed"),
+        (&format!("{guard} --upstream="), "http://app:hush@127.0.0.1:1", "without a login"),
+    ] {
+        let mut words: Vec<_> = line.split(' ').map(str::to_owned).collect();
+        words.last_mut().unwrap().push_str(secret);
+        refuse(home.tenure("work", &[]).args(words), hint);
+    }
+    home.write("tenure/client.toml", "headers = \"X-Key: hush\"");
+    refuse(&mut home.tenure("work", &["env"]), "line 1: invalid type");
+    assert!(!Path::new(&home.path("work/postgres:")).exists());
+}
+
+#[test]
+fn existing_data_that_is_named_after_a_url_is_used_without_showing_the_password() {
+    let (home, url) = (Home::new(), "postgres://app:hush@db/app");
+    std::fs::create_dir_all(home.path(&format!("work/{url}"))).unwrap();
+    let serve = ["serve", "--config=/dev/null", "--listen=127.0.0.1:0", "--data", url];
+    let mut server = Process::start(&mut home.tenure("work", &serve));
+    let banner = [server.line(), server.line()].concat();
+    assert_has(&banner, "postgres:/app:…@db/app");
+    let second = run(&mut home.tenure("work", &serve));
+    assert_eq!(second.code, 66, "{}", second.stderr);
+    server.signal(rustix::process::Signal::TERM);
+    for done in [server.end(), second, home.check(&serve[1..])] {
+        let output = done.stdout + &done.stderr;
+        assert!(output.contains("postgres:/") && !output.contains("hush"), "{output}");
+    }
+}
+
+#[test]
 fn clients_expand_the_home_directory() {
     let (server, home) = (Server::start_with_certificate("127.0.0.1"), Home::new());
     std::fs::copy(server.file("server.crt"), home.path("ca")).unwrap();

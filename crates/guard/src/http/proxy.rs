@@ -69,7 +69,9 @@ impl Upstream {
     /// The service at `url` (`http://127.0.0.1:8080`). A request is given up if no response begins within
     /// `response_timeout`.
     pub fn new(url: &str, response_timeout: Duration) -> Result<Self, BadUpstream> {
-        let bad = |why: String| BadUpstream { url: url.to_owned(), why };
+        // A login or a query can contain a password.
+        let shown = if url.contains(['@', '=']) { "…" } else { url };
+        let bad = |why: String| BadUpstream { url: shown.to_owned(), why };
         let parsed: Url = url.parse().map_err(|error| bad(format!("is not a URL: {error}")))?;
         let origin = parsed.origin().ascii_serialization();
         if !["http", "https"].contains(&parsed.scheme()) || parsed.as_str() != format!("{origin}/")

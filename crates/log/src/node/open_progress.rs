@@ -17,7 +17,9 @@ pub(super) async fn log_progress<T>(
     read: impl Future<Output = Result<T, OpenError>>,
 ) -> Result<T, OpenError> {
     let began = Instant::now();
-    let dir = dir.display();
+    let dir = dir.to_string_lossy();
+    // A directory can be named after the URL of a database, with its password.
+    let dir = dir.split_inclusive(":/").next().unwrap_or_default();
     tracing::info!(event = "log_reading", %dir);
     let mut read = pin!(read);
     loop {

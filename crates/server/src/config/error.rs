@@ -1,7 +1,9 @@
 //! Errors in a configuration.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use tenure_store::redaction::shown_file;
 
 /// Why a configuration cannot be used; exit status 64.
 #[derive(Debug, thiserror::Error)]
@@ -9,7 +11,7 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("cannot read {}: {error}", path.display())]
     Unreadable {
-        /// The file.
+        /// The file. `…` replaces a part that may be a secret.
         path: PathBuf,
         /// Why.
         error: io::Error,
@@ -30,6 +32,14 @@ pub enum ConfigError {
         /// What is wrong, and what would be right.
         why: String,
     },
+}
+
+impl ConfigError {
+    /// The file of this setting cannot be read.
+    pub(crate) fn unreadable(setting: &str, path: &Path, error: &io::Error) -> Self {
+        let error = io::Error::new(error.kind(), format!("{error} (check {setting})"));
+        ConfigError::Unreadable { path: shown_file(path), error }
+    }
 }
 
 pub(super) fn value(what: impl Into<String>, why: impl Into<String>) -> ConfigError {

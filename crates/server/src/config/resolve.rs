@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use tenure_core::{FormatVersion, limits};
 use tenure_log::Durability;
+use tenure_store::redaction::shown_value;
 use tenure_store::{PathResolver, StoreUrl};
 
 use super::error::{ConfigError, value};
@@ -60,7 +61,7 @@ impl Config {
 
 fn read(path: &Path) -> Result<file::File, ConfigError> {
     let text = read_text(path)
-        .map_err(|error| ConfigError::Unreadable { path: path.to_owned(), error })?;
+        .map_err(|error| ConfigError::unreadable("--config or TENURE_CONFIG", path, &error))?;
     parse(&text).map_err(|why| ConfigError::Syntax { path: path.to_owned(), why })
 }
 
@@ -210,7 +211,10 @@ fn address(what: &str, text: &str) -> Result<Listen, ConfigError> {
     }
     Err(value(
         what,
-        format!("`{text}` is not an address: use 127.0.0.1:7420, [::1]:7420 or unix:/run/x"),
+        format!(
+            "`{}` is not an address: use 127.0.0.1:7420, [::1]:7420 or unix:/run/x",
+            shown_value(text)
+        ),
     ))
 }
 
@@ -349,7 +353,10 @@ fn log(flags: &Overrides, file: &file::LogSection) -> Result<LogConfig, ConfigEr
         "text" => LogFormat::Text,
         "json" => LogFormat::Json,
         other => {
-            return Err(value("log.format", format!("must be auto, text or json, not `{other}`")));
+            return Err(value(
+                "log.format",
+                format!("must be auto, text or json, not `{}`", shown_value(other)),
+            ));
         }
     };
     let level = flags.log_level.as_ref().or(file.level.as_ref());
@@ -372,7 +379,10 @@ fn cors_origins(file: &file::File) -> Result<Vec<String>, ConfigError> {
     match origins.iter().find(|origin| !is_origin(origin)) {
         Some(wrong) => Err(value(
             "server.cors_origins",
-            format!("`{wrong}` is not an origin: use https://example.org, without a path"),
+            format!(
+                "`{}` is not an origin: use https://example.org, without a path",
+                shown_value(wrong)
+            ),
         )),
         None => Ok(origins),
     }
@@ -388,8 +398,9 @@ fn drain(
     durability: Durability,
 ) -> Result<Duration, ConfigError> {
     if let Some(text) = &flags.drain {
-        return parse_duration(text)
-            .ok_or_else(|| value("drain", format!("`{text}` is not a duration such as 30s")));
+        return parse_duration(text).ok_or_else(|| {
+            value("drain", format!("`{}` is not a duration such as 30s", shown_value(text)))
+        });
     }
     let is_soon_back = !has_others && durability == Durability::Disk;
     let default = if is_soon_back { Duration::ZERO } else { DRAIN_DEFAULT };
@@ -405,7 +416,12 @@ fn settings(
     let durability = match durability.map_or("disk", String::as_str) {
         "disk" => Durability::Disk,
         "memory" => Durability::Memory,
-        other => return Err(value("durability", format!("must be disk or memory, not `{other}`"))),
+        other => {
+            return Err(value(
+                "durability",
+                format!("must be disk or memory, not `{}`", shown_value(other)),
+            ));
+        }
     };
     let name = flags.name.clone().or(file.server.name.clone()).unwrap_or("tenure".to_owned());
     if name.is_empty() || name.len() > 256 || name.chars().any(char::is_control) {

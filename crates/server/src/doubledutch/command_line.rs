@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use tenure_store::redaction::shown_value;
+
 use http::HeaderValue;
 
 /// The usage text.
@@ -132,13 +134,13 @@ pub enum BadLine {
     #[error("the first argument must be the port")]
     NoPort,
     /// An option at the end, without a value.
-    #[error("`{0}` needs a value")]
+    #[error("`{}` needs a value", shown_value(.0))]
     NoValue(String),
     /// Not an option of DoubleDutch.
-    #[error("unknown option `{0}`: use one of n, p, t, h, a, c, k")]
+    #[error("unknown option `{}`: use one of n, p, t, h, a, c, k", shown_value(.0))]
     UnknownLetter(String),
     /// Not a number, or out of range.
-    #[error("{what} must be a number from {range}, not `{text}`")]
+    #[error("{what} must be a number from {range}, not `{}`", shown_value(text))]
     NotANumber {
         /// The argument.
         what: &'static str,

@@ -3,6 +3,7 @@
 use http::Uri;
 
 use super::answer::Endpoint;
+use crate::redaction::without_secrets;
 
 /// Logs show this instead of a path that contains a secret.
 const HIDDEN: &str = "/***";
@@ -38,8 +39,8 @@ pub(super) struct BadParameter {
 
 /// The part of a URL that a log may show: its path, without the query, where DoubleDutch's clients put the API key
 /// (`auth`) and the session token (`token`). A client that escaped its `?` has them in the path, which is hidden then.
-pub(crate) fn redact(uri: &Uri) -> &str {
-    if has_secret(uri.path()) { HIDDEN } else { uri.path() }
+pub(crate) fn redact(uri: &Uri) -> String {
+    if has_secret(uri.path()) { HIDDEN.to_owned() } else { without_secrets(uri.path()) }
 }
 
 /// The API key in the URL of one of DoubleDutch's routes.

@@ -29,7 +29,7 @@ impl AccessLine {
         request: &Request<Body>,
         began: Instant,
     ) -> Box<Self> {
-        let (method, path) = (request.method().clone(), redact(request.uri()).to_owned());
+        let (method, path) = (request.method().clone(), redact(request.uri()));
         Box::new(AccessLine { method, path, key, address: peer.address, began, response: None })
     }
 

@@ -25,6 +25,7 @@ use crate::app::App;
 use crate::error::{self, Error};
 use crate::identity::Peer;
 use crate::metrics::ResponseLabels;
+use crate::redaction::without_secrets;
 use crate::request_kind::RequestKind;
 
 /// Longest path and query in bytes.
@@ -182,7 +183,9 @@ impl Answering {
             Ok(response) => (response, ""),
             Err(error) => {
                 let is_acquire = self.route.is_some_and(Route::is_acquire);
-                let error = if is_acquire { error.of_acquire() } else { error };
+                let mut error = if is_acquire { error.of_acquire() } else { error };
+                error.detail = error.detail.as_deref().map(without_secrets);
+                error.field = error.field.as_deref().map(without_secrets);
                 (reply::error(&error, self.format), error.code.as_str())
             }
         };

@@ -4,6 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use tenure_core::{KeyName, KeyRecord, Role};
+use tenure_store::redaction::without_passwords;
 
 use super::StartError;
 use crate::config::{ApiKey, Config, ConfigError, KeyConfig, empty_prefix_warning};
@@ -41,7 +42,7 @@ pub(super) fn keys(
         None => {
             let made = read_or_create(&config.data).map_err(|error| {
                 let why = format!("{}: {error}", config.data.join(NAME).display());
-                StartError::Key(io::Error::new(error.kind(), why))
+                StartError::Key(io::Error::new(error.kind(), without_passwords(&why)))
             })?;
             Some(Secret { text: made.secret, file: Some(made.path), new: made.new })
         }
@@ -99,8 +100,9 @@ fn no_key() -> ConfigError {
 fn key_text(given: &ApiKey) -> Result<String, ConfigError> {
     match given {
         ApiKey::Given(text) => Ok(first_line(text).to_owned()),
-        ApiKey::File(path) => read_first_line(path)
-            .map_err(|error| ConfigError::Unreadable { path: path.clone(), error }),
+        ApiKey::File(path) => read_first_line(path).map_err(|error| {
+            ConfigError::unreadable("--api-key-file or TENURE_API_KEY_FILE", path, &error)
+        }),
     }
 }
 

@@ -13,6 +13,7 @@ use tenure_log::{Cluster, Durability, Fault, Log, Observer};
 use tenure_runtime::SystemRuntime;
 use tenure_service::{Backend, IncidentRecorder};
 use tenure_store::StoreUrl;
+use tenure_store::redaction::without_passwords;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -257,9 +258,10 @@ fn log_settings(config: &Config, tls: Option<&Tls>) -> bool {
         None => Some(config.data.as_path()).filter(|data| !tenure_log::has_log(data)),
     };
     let Some(path) = new else { return false };
+    let path = without_passwords(&path.to_string_lossy());
     match super::startup_banner::new_data_warning(config) {
-        Some(warning) => tracing::warn!(event = "data_new", path = %path.display(), warning),
-        None => tracing::info!(event = "data_new", path = %path.display()),
+        Some(warning) => tracing::warn!(event = "data_new", path, warning),
+        None => tracing::info!(event = "data_new", path),
     }
     true
 }

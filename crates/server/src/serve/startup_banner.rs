@@ -6,6 +6,7 @@ use std::path::Path;
 
 use tenure_log::Durability;
 use tenure_store::StoreUrl;
+use tenure_store::redaction::without_passwords;
 
 use super::Service;
 use super::secret::{self, Secret};
@@ -14,7 +15,7 @@ use crate::listen::Purpose;
 
 /// Prints the addresses, where the data and the API key are, and a command to try.
 pub(super) fn print(config: &Config, service: &Service) {
-    let text = text(config, service);
+    let text = without_passwords(&text(config, service));
     // The server also runs with a closed standard output.
     let _ = io::stdout().write_all(text.as_bytes());
     let _ = io::stdout().flush();
@@ -83,7 +84,7 @@ pub(super) fn new_data_warning(config: &Config) -> Option<String> {
             "starting with no locks in {}, which depends on the working directory; to keep the locks and tokens of \
              an earlier start, set --data or TENURE_DATA to the full path of its data; if that data is lost, set \
              --epoch so that tokens do not repeat",
-            config.data.display()
+            without_passwords(&config.data.to_string_lossy())
         )
     })
 }

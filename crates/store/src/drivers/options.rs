@@ -1,7 +1,10 @@
 //! URL options that most drivers have.
 
+use std::io;
+use std::path::Path;
 use std::time::Duration;
 
+use crate::redaction::shown_file;
 use crate::url::{BadUrl, StoreUrl};
 
 /// Default time limit of a request.
@@ -75,11 +78,17 @@ pub(super) fn certificates(url: &StoreUrl) -> Result<Tls, BadUrl> {
     Ok(Tls { authority, identity })
 }
 
-fn file(url: &StoreUrl, option: &str, part: &'static str) -> Result<Option<Vec<u8>>, BadUrl> {
+/// The content of the file that an option names.
+pub(super) fn file(
+    url: &StoreUrl,
+    option: &str,
+    part: &'static str,
+) -> Result<Option<Vec<u8>>, BadUrl> {
     let Some(path) = url.option(option) else { return Ok(None) };
-    let cannot = |error| BadUrl::Part {
-        part,
-        why: format!("names the file `{path}`, which cannot be read: {error}"),
+    let cannot = |error: io::Error| {
+        let path = shown_file(Path::new(path));
+        let why = format!("names the file `{}`, which cannot be read: {error}", path.display());
+        BadUrl::Part { part, why }
     };
     std::fs::read(path).map(Some).map_err(cannot)
 }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use tenure_core::Prefix;
+use tenure_store::redaction::shown_value;
 
 /// Most servers in one URL.
 const SERVERS_MAX: usize = 32;
@@ -157,10 +158,9 @@ fn check_base(base: &str) -> Result<(), String> {
         return Err("it must not contain a key, which would be logged: use TENURE_API_KEY".into());
     }
     let port = authority.rsplit(']').next().and_then(|rest| rest.split_once(':'));
-    if let Some((_, port)) =
-        port.filter(|(_, port)| !port.is_empty() && port.parse::<u16>().is_err())
-    {
-        return Err(format!("`{port}` is not a port"));
+    if port.is_some_and(|(_, port)| !port.is_empty() && port.parse::<u16>().is_err()) {
+        // The error does not show it: it may be part of a password with a slash.
+        return Err("the text after the host is not a port".into());
     }
     if base.contains(char::is_whitespace) || base.contains('#') {
         return Err("it must not contain a blank or a #".into());
@@ -224,6 +224,9 @@ pub(crate) fn encode(text: &str) -> String {
 /// The URL for messages. Only its scheme if it may contain a password; in a URL that is wrongly encoded, that can be
 /// anywhere.
 pub(crate) fn redacted(url: &str) -> String {
+    if !url.contains([':', '@', '=']) {
+        return shown_value(url).to_owned();
+    }
     let (base, query) = url.split_once('?').unwrap_or((url, "prefix"));
     if !url.contains('@') && !base.contains('=') && query.split('&').all(is_prefix) {
         return url.to_owned();

@@ -121,7 +121,7 @@ pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure>
         ));
     }
     // No shell expands the `~` of `--data=~/locks`, and `serve` does.
-    let data = &resolve_paths(|paths| Ok(paths.with_home(data)))?;
+    let data = &resolve_paths(|paths| paths.reject_url(data).map(|()| paths.with_home(data)))?;
     let restored = tenure_server::restore(file, data, *epoch)?;
     if restored.is_unused {
         output::print_message(

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
+use tenure_store::redaction::shown_value;
+
 use crate::config::error::{ConfigError, value};
 use crate::config::{ApiKey, ClusterConfig, Overrides, PeerSecret, file};
 use crate::keys::read_first_line;
@@ -46,7 +48,8 @@ pub(super) fn resolve(
         value(
             "peer_listen",
             format!(
-                "`{listen}` is not an address: use an IP address and a port, such as 10.0.0.5:7521"
+                "`{}` is not an address: use an IP address and a port, such as 10.0.0.5:7521",
+                shown_value(listen)
             ),
         )
     })?;
@@ -86,8 +89,11 @@ fn peers(
             !host.is_empty() && port.parse::<u16>().is_ok_and(|port| port > 0)
         });
         let Some(number) = number.filter(|_| has_port) else {
-            let why =
-                format!("`{node}={address}` is not NUMBER=HOST:PORT, such as 2=10.0.0.6:7521");
+            let peer = format!("{node}={address}");
+            let why = format!(
+                "`{}` is not NUMBER=HOST:PORT, such as 2=10.0.0.6:7521",
+                shown_value(&peer)
+            );
             return Err(value("peers", why));
         };
         if peers.insert(number, address).is_some() {
@@ -103,9 +109,8 @@ fn peers(
 fn secret(setting: &'static str, source: Option<ApiKey>) -> Result<PeerSecret, ConfigError> {
     let text = match source {
         Some(ApiKey::Given(text)) => text,
-        Some(ApiKey::File(path)) => {
-            read_first_line(&path).map_err(|error| ConfigError::Unreadable { path, error })?
-        }
+        Some(ApiKey::File(path)) => read_first_line(&path)
+            .map_err(|error| ConfigError::unreadable(setting, &path, &error))?,
         None => {
             return Err(value(
                 setting,

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 
 use tenure_core::{KeyName, Prefix, Quota, limits};
 use tenure_service::role_named;
+use tenure_store::redaction::shown_value;
 
 use crate::certificate_name::CertificateName;
 use crate::config::error::{ConfigError, value};
@@ -65,7 +66,10 @@ fn key(written: &file::KeySection) -> Result<KeyConfig, ConfigError> {
     };
     let roles = written.roles.iter().map(|word| {
         role_named(word).ok_or_else(|| {
-            value(&what, format!("`{word}` is not a role: use read, lock, write or operator"))
+            value(
+                &what,
+                format!("`{}` is not a role: use read, lock, write or operator", shown_value(word)),
+            )
         })
     });
     let roles = roles.collect::<Result<Vec<_>, _>>()?;

@@ -74,7 +74,9 @@ fn backend(
         (None, None, Some(data)) => ("backend.data", data, beside),
         (None, unset, None) => ("data", unset.insert(DATA.into()), here),
     };
-    *data = resolver.data(data, has_data).map_err(|why| value(what, why.to_string()))?;
+    let is_url = data.to_string_lossy().contains("://");
+    let advice = if is_url { " (for a database, use --store or backend.store)" } else { "" };
+    *data = resolver.data(data, has_data).map_err(|why| value(what, format!("{why}{advice}")))?;
     Ok(())
 }
 

@@ -1,5 +1,7 @@
 //! The configuration of the Redis port.
 
+use tenure_store::redaction::shown_value;
+
 use super::address;
 use crate::config::error::{ConfigError, value};
 use crate::config::{Overrides, RedisConfig, file};
@@ -43,7 +45,10 @@ fn host_and_port(text: &str) -> Result<(String, u16), ConfigError> {
         Some((host.to_owned(), port.parse().ok().filter(|port| is_host && *port > 0)?))
     });
     parsed.ok_or_else(|| {
-        value("redis.advertise", format!("`{text}` is not HOST:PORT, such as 10.0.0.5:7479"))
+        value(
+            "redis.advertise",
+            format!("`{}` is not HOST:PORT, such as 10.0.0.5:7479", shown_value(text)),
+        )
     })
 }
 

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 
 use tenure_core::TableName;
+use tenure_store::redaction::shown_value;
 
 use crate::config::error::{ConfigError, value};
 use crate::config::{ZmqConfig, file};
@@ -27,7 +28,10 @@ pub(super) fn resolve(
     }
     let Some(text) = file.bind.as_ref().filter(|text| !text.is_empty()) else { return Ok(None) };
     let bind = address(text).ok_or_else(|| {
-        value("zmq.bind", format!("`{text}` is not an address: use tcp://127.0.0.1:8866"))
+        value(
+            "zmq.bind",
+            format!("`{}` is not an address: use tcp://127.0.0.1:8866", shown_value(text)),
+        )
     })?;
     if !insecure && !bind.ip().to_canonical().is_loopback() {
         let why = format!(

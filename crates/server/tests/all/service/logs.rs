@@ -56,6 +56,30 @@ async fn no_lease_handle_key_or_request_id_reaches_the_log() {
     }
 }
 
+#[tokio::test]
+async fn a_secret_in_a_url_is_cut_from_the_log_and_the_response() {
+    let server = child::spawn("[log]\naccess = true\n", None).await;
+    let (_, session) = server.post("/v1/sessions", json!({})).await;
+    let (id, secret) = session["session"].as_str().unwrap().split_once('.').unwrap();
+    let hexadecimal = "/v1/locks/a%2F0123456789abcdef0123456789abcdef/release";
+    for path in [
+        format!("/v1/sessions/{id}.{secret}/keepalive"),
+        format!("/v1/sessions/{id}%2E{secret}/end"),
+        format!("/v1/leases/{secret}"),
+        format!("/v1/release?{secret}"),
+        hexadecimal.to_owned(),
+    ] {
+        let (status, problem) = server.post(&path, json!({})).await;
+        assert!(status.is_client_error() && !problem.to_string().contains(secret), "{problem}");
+    }
+    server.end_at_once().await;
+    let (_, stderr) = server.ended().await;
+    assert!(!stderr.contains(secret), "{stderr}");
+    let paths = logged(&stderr, "access", &["path"]);
+    assert!(paths.contains(&json!([format!("/v1/sessions/{id}.***/keepalive")])), "{paths:?}");
+    assert!(paths.contains(&json!([hexadecimal])), "{paths:?}");
+}
+
 /// These fields of each line with this event.
 fn logged(stderr: &str, event: &str, fields: &[&str]) -> Vec<Value> {
     let lines = stderr.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

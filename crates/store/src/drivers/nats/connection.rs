@@ -380,11 +380,11 @@ async fn connect_options(url: &StoreUrl, timeout: Duration) -> Result<ConnectOpt
         // A server has either users or a token, and ignores the other.
         connecting = connecting.token(token.into());
     }
-    if let Some(file) = url.option("credentials") {
-        let read = connecting.credentials_file(file).await;
-        let why = |error| format!("names the file `{file}`, which cannot be read: {error}");
-        connecting = read
-            .map_err(|error| BadUrl::Part { part: "the option `credentials`", why: why(error) })?;
+    let part = "the option `credentials`";
+    if let Some(text) = options::file(url, "credentials", part)? {
+        let read = connecting.credentials(&String::from_utf8_lossy(&text));
+        let why = |error| format!("names a file that cannot be used: {error}");
+        connecting = read.map_err(|error| BadUrl::Part { part, why: why(error) })?;
     }
     // The client library reads the files itself; reading them here first gives better error messages.
     if options::tls(url)?.is_some() {

@@ -8,6 +8,7 @@ use tenure_core::FormatVersion;
 use tenure_log::{Log, OpenError, Options};
 use tenure_service::Service;
 use tenure_store::PathResolver;
+use tenure_store::redaction::without_passwords;
 
 use super::Embedded;
 use crate::error::ConnectError;
@@ -42,7 +43,7 @@ fn full_path(written: &Path) -> Result<PathBuf, ConnectError> {
 }
 
 fn not_opened(error: OpenError) -> ConnectError {
-    let said = error.to_string();
+    let said = without_passwords(&error.to_string());
     match error {
         OpenError::InUse { .. } => ConnectError::InUse(said),
         OpenError::Damaged { .. }

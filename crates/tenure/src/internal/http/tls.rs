@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, ClientBuilder, Identity, Proxy};
+use tenure_store::redaction::shown_file;
 
 use crate::config::{ApiKey, ConfigError, FoundSettings, Way, header_fault};
 
@@ -166,7 +167,8 @@ fn identity(certificate: &File, key: &File) -> Result<Identity, String> {
 }
 
 fn read(path: PathBuf, setting: &'static str) -> Result<File, String> {
-    let unreadable = |error| format!("cannot read {}: {error} (check {setting})", path.display());
+    let unreadable =
+        |error| format!("cannot read {}: {error} (check {setting})", shown_file(&path).display());
     let text = std::fs::read(&path).map_err(unreadable)?;
     let text = text.strip_prefix(BYTE_ORDER_MARK).map(<[u8]>::to_vec).unwrap_or(text);
     Ok(File { path, text, setting })

@@ -1,0 +1,93 @@
+//! Settings as messages show them. A user can put a secret into any setting by mistake.
+
+use std::borrow::Cow;
+use std::path::{Path, PathBuf};
+
+/// Messages show this in place of a secret.
+pub const HIDDEN: &str = "…";
+/// The length of the shortest API key.
+const SECRET_BYTES_MIN: usize = 16;
+/// No secret ends like this.
+const EXTENSIONS: [&str; 6] = [".creds", ".crt", ".key", ".pem", ".toml", ".txt"];
+
+/// An invalid value, unless it has the form of a generated secret, or of a URL with a password.
+pub fn shown_value(value: &str) -> &str {
+    let mut words = value.split(|c: char| !c.is_ascii_alphanumeric());
+    let has_password = (value.contains(':') && value.contains('@')) || value.contains("password=");
+    if has_password || words.any(|word| word.len() >= SECRET_BYTES_MIN) { HIDDEN } else { value }
+}
+
+/// The path of a file that cannot be read, whose setting may have the content of the file in place of its name. The
+/// part that does not exist is shown only if it is plainly a path.
+pub fn shown_file(path: &Path) -> PathBuf {
+    let existing = path.ancestors().find(|part| part.symlink_metadata().is_ok());
+    let existing = existing.unwrap_or(Path::new(""));
+    let mut missing = path.iter().skip(existing.iter().count());
+    let is_plain = missing.all(|name| name.to_str().is_some_and(is_plain_name));
+    let shown = if is_plain { path.to_owned() } else { existing.join(HIDDEN) };
+    without_passwords(&shown.to_string_lossy()).into()
+}
+
+/// The text without the passwords of its URLs. In a URL that was used as a path, `://` has become `:/`.
+pub fn without_passwords(text: &str) -> String {
+    text.split_inclusive(char::is_whitespace).map(without_password).collect()
+}
+
+/// The message of a deserializer without the value that it quotes.
+pub fn without_value(message: &str) -> String {
+    let (found, expected) = message.rsplit_once(", expected ").unwrap_or_default();
+    match found.split_once(['"', '`']).filter(|_| found.starts_with("invalid ")) {
+        Some((kind, _)) => format!("{}, expected {expected}", kind.trim_end()),
+        None => message.to_owned(),
+    }
+}
+
+/// Base64 can have slashes between short parts, but it also has capital letters.
+fn is_plain_name(name: &str) -> bool {
+    let is_usual = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_' | b'~');
+    let has_extension = EXTENSIONS.iter().any(|extension| name.ends_with(extension));
+    name.bytes().all(is_usual) && (name.len() < SECRET_BYTES_MIN || has_extension)
+}
+
+fn without_password(word: &str) -> Cow<'_, str> {
+    let Some((scheme, rest)) = word.split_once(":/") else { return word.into() };
+    let mut rest = rest.to_owned();
+    if let Some((before, _)) = rest.split_once("password=") {
+        rest = format!("{before}password={HIDDEN}{}", &word[word.trim_end().len()..]);
+    }
+    if let Some((login, host)) = rest.rsplit_once('@')
+        && let Some((user, _)) = login.split_once(':')
+    {
+        rest = format!("{user}:{HIDDEN}@{host}");
+    }
+    format!("{scheme}:/{rest}").into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_file_is_shown_only_if_it_is_plainly_a_path() {
+        let directory = tempfile::tempdir().unwrap();
+        for name in ["key", "tenure/peer-secret", "client-certificate.pem"] {
+            let path = directory.path().join(name);
+            assert_eq!(shown_file(&path), path);
+        }
+        for secret in ["a-key-of-16-char", "q3Zx/8Lm2Vb/T0pRs9", "-----BEGIN\nab", "db://a:b@c"] {
+            assert_eq!(shown_file(&directory.path().join(secret)), directory.path().join(HIDDEN));
+            assert_eq!(shown_file(Path::new(secret)), Path::new(HIDDEN));
+        }
+    }
+
+    #[test]
+    fn only_the_passwords_of_a_text_are_hidden() {
+        for (text, shown) in [
+            ("in /srv/postgres:/app:p@:/w@db/app (new)", "in /srv/postgres:/app:…@db/app (new)"),
+            ("redis://h?password=a@b\nnext", "redis://h?password=…\nnext"),
+            ("postgres://app@db:5432/app", "postgres://app@db:5432/app"),
+        ] {
+            assert_eq!(without_passwords(text), shown);
+        }
+    }
+}
