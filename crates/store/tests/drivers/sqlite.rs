@@ -1,5 +1,7 @@
 //! SQLite: the fixture of the conformance suite, and special files.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -53,6 +55,26 @@ async fn acknowledged_writes_survive_closing_the_file() {
     let Written::At(revision) = written else { panic!("there is no other writer") };
     let Found::Row(row) = open(&path).await.get(&key("k")).await.unwrap() else { panic!("lost") };
     assert_eq!((row.value, row.revision), (Bytes::from("v"), revision));
+}
+
+#[tokio::test]
+async fn new_files_are_private_and_an_existing_one_keeps_its_mode() {
+    let (directory, shared) = file();
+    std::fs::write(&shared, "").unwrap();
+    std::fs::set_permissions(&shared, Permissions::from_mode(0o660)).unwrap();
+    let [new, link, target] = ["new", "link", "target"].map(|name| directory.path().join(name));
+    std::os::unix::fs::symlink(&target, &link).unwrap();
+    for (path, file, mode) in
+        [(&new, &new, 0o600), (&link, &target, 0o600), (&shared, &shared, 0o660)]
+    {
+        let store = open(path).await;
+        store.write_if(&key("k"), Some("v".into()), Expected::Absent).await.unwrap();
+        for suffix in ["", "-wal", "-shm"] {
+            let file = format!("{}{suffix}", file.display());
+            let found = std::fs::metadata(&file).unwrap().permissions().mode();
+            assert_eq!(found & 0o777, mode, "{file}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -1,12 +1,17 @@
-//! Checks whether SQLite's file locks work where a file is stored.
+//! Checks whether SQLite's file locks work where a file is stored, and creates the file.
 
 #[cfg(not(unix))]
 compile_error!("the driver for SQLite needs Unix: turn off the feature `sqlite`");
 
+use std::fs::OpenOptions;
 use std::io::ErrorKind;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+
+use crate::redaction::without_passwords;
 
 /// Network and cluster file systems, by their `statfs` numbers. Their file locks are unreliable, and machines do not
 /// share the memory that SQLite's processes use.
@@ -64,7 +69,7 @@ pub(super) enum LocationError {
 pub(super) fn check_location(path: &Path) -> Result<Option<String>, LocationError> {
     let file = resolved(path);
     let unseen = |of: &Path, error: &dyn std::fmt::Display| {
-        LocationError::Unreadable(format!("`{}`: {error}", of.display()))
+        LocationError::Unreadable(without_passwords(&format!("`{}`: {error}", of.display())))
     };
     let names = match file.metadata() {
         Ok(found) => found.nlink(),
@@ -92,6 +97,19 @@ pub(super) fn check_location(path: &Path) -> Result<Option<String>, LocationErro
         is_mounted_alone: names > 0 && is_mounted(&mounts, file.as_os_str().as_bytes()),
     })
     .map_err(LocationError::Unfit)
+}
+
+/// Creates a missing file for its owner alone, because it will contain leases. SQLite gives its other files the same
+/// mode.
+pub(super) fn create_private(path: &Path) {
+    // Closing a file ends all locks of this process on it, so no other thread may connect before that.
+    static CREATION: Mutex<()> = Mutex::new(());
+    let _creation = CREATION.lock();
+    // SQLite reads such a name as a URI.
+    if !path.as_os_str().as_bytes().starts_with(b"file:") {
+        // If the file is still missing, SQLite reports the reason.
+        drop(OpenOptions::new().write(true).create_new(true).mode(0o600).open(resolved(path)));
+    }
 }
 
 /// Resolves symbolic links as SQLite does, also if the file does not exist yet.

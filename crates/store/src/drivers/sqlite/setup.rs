@@ -46,6 +46,7 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Sqlite, OpenError> {
     let options = SqlOptions::of(url, 1)?;
     let path = file_path(url)?;
     let warnings = check_local(url, &path)?.into_iter().collect();
+    file_location::create_private(&path);
     let file = connect_options(&path, options.timeout);
     let id = prepare(url, &file, options.timeout).await?;
     // If the file is deleted, a new one would have no tables.
