@@ -93,7 +93,12 @@ fn plan(
         return Ok(Vec::new());
     }
     let mut statements = tables(target.dialect, feed);
-    statements.extend(target.function());
+    if let Some(function) = target.function() {
+        // Otherwise any user could record false changes, with a trigger on another table. PostgreSQL checks this
+        // privilege when a trigger is created, and not when it fires.
+        let revoke = format!("REVOKE EXECUTE ON FUNCTION {}() FROM PUBLIC", feed.changes);
+        statements.extend([function, revoke]);
+    }
     statements.extend(lock_timeout(target.dialect).map(str::to_owned));
     let missing = triggers.into_iter().filter(|trigger| !is_there(trigger));
     statements.extend(missing.map(|trigger| trigger.create_sql));

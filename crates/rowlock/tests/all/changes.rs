@@ -272,4 +272,15 @@ async fn truncate_is_reported_on_postgres() {
     assert_eq!((received[0].action, &received[0].id), (RowAction::Cleared, &None));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn other_users_fire_the_triggers_but_cannot_execute_their_function() {
+    let fixture = Fixture::new(&POSTGRES).await;
+    let mut changes = followed(&fixture).await;
+    fixture.run("CREATE ROLE writer; GRANT UPDATE ON resource TO writer").await;
+    let question = "SELECT has_function_privilege('writer', 'resource_changes()', 'EXECUTE')::text";
+    assert_eq!(fixture.texts(question).await, [Some("false".to_owned())]);
+    fixture.run("SET ROLE writer; UPDATE resource SET n = 1; RESET ROLE").await;
+    next(&mut changes, 10).await;
+}
+
 on_servers! { late_commits_are_reported_though_a_reader_by_number_loses_them }
