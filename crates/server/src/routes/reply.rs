@@ -5,6 +5,7 @@ use axum::response::Response;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use serde::Serialize;
 use serde_json::Value;
+use tenure_api::BadReason;
 
 use crate::error::{self, Error};
 
@@ -13,6 +14,8 @@ pub(super) const JSON: HeaderValue = HeaderValue::from_static("application/json"
 
 /// Bytes for the body of a usual response; a longer one needs another allocation.
 const USUAL_BYTES: usize = 512;
+/// How much longer than its JSON a response may be as lines, each of which repeats the whole path of its value.
+const TEXT_GROWTH_BYTES_MAX: usize = 16 << 20;
 
 /// The format of the response that the client accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,7 +56,10 @@ pub(super) fn success<T: Serialize>(status: StatusCode, format: Format, body: &T
         return error(&Error::bug(&why.to_string()), format);
     }
     let mut response = match format {
-        Format::Text => text(lines(&json)),
+        Format::Text => match lines(&json) {
+            Some(lines) => text(lines),
+            None => return error(&too_long_as_text(), format),
+        },
         _ => typed(JSON, Body::from(line(json))),
     };
     *response.status_mut() = status;
@@ -63,9 +69,9 @@ pub(super) fn success<T: Serialize>(status: StatusCode, format: Format, body: &T
 /// An error as a response.
 pub(super) fn error(error: &Error, format: Format) -> Response {
     let json = serde_json::to_vec(&**error).unwrap_or_default();
-    let mut response = match format {
-        Format::Text => text(lines(&json)),
-        _ => typed(HeaderValue::from_static("application/problem+json"), Body::from(line(json))),
+    let mut response = match (format == Format::Text).then(|| lines(&json)).flatten() {
+        Some(lines) => text(lines),
+        None => typed(HeaderValue::from_static("application/problem+json"), Body::from(line(json))),
     };
     *response.status_mut() = error::status(error);
     error::write_headers(error, response.headers_mut());
@@ -105,41 +111,67 @@ pub(super) fn typed(kind: HeaderValue, body: Body) -> Response {
     response
 }
 
-/// `name=value` lines. The name of a nested value is its path, as in `holders.0.note`.
-fn lines(json: &[u8]) -> String {
-    let mut lines = String::new();
-    if let Ok(value) = serde_json::from_slice(json) {
-        write_lines(&mut lines, "", &value);
-    }
-    lines
+fn too_long_as_text() -> Error {
+    let detail = format!(
+        "the request has succeeded, but its response is over {} MiB longer as text than as JSON: \
+         send `Accept: application/json`",
+        TEXT_GROWTH_BYTES_MAX >> 20
+    );
+    Error::field("Accept", BadReason::Range, detail)
 }
 
-fn write_lines(lines: &mut String, name: &str, value: &Value) {
-    let below =
-        |part: &str| if name.is_empty() { part.to_owned() } else { format!("{name}.{part}") };
-    match value {
-        Value::Null => {}
-        Value::Object(members) => {
-            for (member, value) in members {
-                write_lines(lines, &below(member), value);
+/// `name=value` lines. The name of a nested value is its path, as in `holders.0.note`. `None` if they are too long.
+fn lines(json: &[u8]) -> Option<String> {
+    let mut lines = Lines { bytes_max: json.len() + TEXT_GROWTH_BYTES_MAX, ..Lines::default() };
+    lines.write(&serde_json::from_slice(json).unwrap_or_default())?;
+    Some(lines.text)
+}
+
+#[derive(Default)]
+struct Lines {
+    text: String,
+    /// The name of the value that is being written.
+    path: String,
+    bytes_max: usize,
+}
+
+impl Lines {
+    fn write(&mut self, value: &Value) -> Option<()> {
+        match value {
+            Value::Null => Some(()),
+            Value::Object(members) => {
+                members.iter().try_for_each(|(member, value)| self.write_below(member, value))
             }
-        }
-        Value::Array(items) => {
-            for (index, item) in items.iter().enumerate() {
-                write_lines(lines, &below(&index.to_string()), item);
+            Value::Array(items) => {
+                let mut items = items.iter().enumerate();
+                items.try_for_each(|(index, item)| self.write_below(&index.to_string(), item))
             }
+            Value::String(text) => self.write_line(text),
+            other => self.write_line(&other.to_string()),
         }
-        Value::String(text) => push_line(lines, name, text),
-        other => push_line(lines, name, &other.to_string()),
+    }
+
+    fn write_below(&mut self, part: &str, value: &Value) -> Option<()> {
+        let parent_bytes = self.path.len();
+        if parent_bytes > 0 {
+            self.path.push('.');
+        }
+        self.path.extend(without_controls(part));
+        self.write(value)?;
+        self.path.truncate(parent_bytes);
+        Some(())
+    }
+
+    fn write_line(&mut self, value: &str) -> Option<()> {
+        self.text.extend([self.path.as_str(), "="]);
+        self.text.extend(without_controls(value).chain(['\n']));
+        (self.text.len() <= self.bytes_max).then_some(())
     }
 }
 
 /// An error may repeat a client's text, which must not be able to add a line of its own.
-fn push_line(lines: &mut String, name: &str, value: &str) {
-    for part in [name, "=", value] {
-        lines.extend(part.chars().map(|c| if c.is_control() { ' ' } else { c }));
-    }
-    lines.push('\n');
+fn without_controls(text: &str) -> impl Iterator<Item = char> {
+    text.chars().map(|c| if c.is_control() { ' ' } else { c })
 }
 
 #[cfg(test)]
@@ -150,10 +182,21 @@ mod tests {
     fn lines_are_names_and_values_only() {
         let json = br#"{"acquired":true,"token":4711,"note":"a\nacquired=false","session":null,"holders":[{"owner":"o"}]}"#;
         let expected = "acquired=true\nholders.0.owner=o\nnote=a acquired=false\ntoken=4711\n";
-        let text = lines(json);
+        let text = lines(json).unwrap();
         let mut sorted: Vec<&str> = text.lines().collect();
         sorted.sort_unstable();
         assert_eq!(sorted.join("\n") + "\n", expected);
+    }
+
+    #[test]
+    fn text_that_repeats_a_long_name_too_often_is_refused() {
+        let status = |item: Value, format| {
+            let row = Value::from_iter([("k".repeat(10_000), vec![item; 2_000])]);
+            success(StatusCode::OK, format, &row).status()
+        };
+        assert_eq!(status(0.into(), Format::Text), StatusCode::BAD_REQUEST);
+        assert_eq!(status(0.into(), Format::Json), StatusCode::OK);
+        assert_eq!(status(Value::Null, Format::Text), StatusCode::OK);
     }
 
     #[test]
