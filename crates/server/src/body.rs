@@ -28,6 +28,8 @@ pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
 const BODY_TIME_MAX: Duration = Duration::from_secs(10);
 /// Numbers of one body that may be in quotation marks.
 const QUOTED_NUMBERS_MAX: usize = 32;
+/// Bytes that are parsed again for those numbers, so a long body may have fewer.
+const REPARSED_BYTES_MAX: usize = 2 * BODY_BYTES_MAX;
 /// The name of the whole body in errors.
 const BODY: &str = "body";
 
@@ -191,7 +193,7 @@ pub(crate) fn json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Error> {
         ));
     }
     let mut bytes = Cow::Borrowed(bytes);
-    let mut left = QUOTED_NUMBERS_MAX;
+    let mut left = QUOTED_NUMBERS_MAX.min(REPARSED_BYTES_MAX / bytes.len().max(1));
     loop {
         let error = match serde_json::from_slice(&bytes) {
             Ok(read) => return Ok(read),

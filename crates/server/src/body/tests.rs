@@ -98,6 +98,17 @@ async fn an_error_in_a_form_names_field_and_reason() {
     }
 }
 
+#[test]
+fn long_body_may_have_fewer_numbers_in_quotes() {
+    let is_read = |numbers, spaces| {
+        let locks = vec![json!({"name": "a", "permits": "1"}); numbers];
+        let body = json!({"locks": locks}).to_string() + &" ".repeat(spaces);
+        json::<AcquireRequest>(body.as_bytes()).is_ok()
+    };
+    assert!(is_read(32, 100_000) && is_read(2, 2_000_000));
+    assert!(!is_read(3, 2_000_000));
+}
+
 #[tokio::test]
 async fn numbers_in_quotes_and_a_byte_order_mark_are_accepted() {
     let check: CheckRequest = read_as(JSON, "\u{feff}{\n \"token\": \"4711\"}").await.unwrap();
