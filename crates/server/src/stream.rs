@@ -175,7 +175,10 @@ impl<S: EventSource> Reader<S> {
             }
             StreamState::Open => {}
         }
+        self.wait().await;
         while self.events.bytes.is_empty() {
+            // Kept changes are always ready, and there may be many pages without one for this reader.
+            tokio::task::yield_now().await;
             self.wait().await;
         }
         self.silence.as_mut().reset(next_keep_alive());

@@ -182,6 +182,10 @@ async fn poll(
             Event::Slow => break,
             Event::Stopping => return Err(Error::unavailable(Unready::Stopping)),
         }
+        if answer.changes.is_empty() {
+            // Kept changes are always ready, and there may be many pages without one for this reader.
+            tokio::task::yield_now().await;
+        }
     }
     call.ok(&answer)
 }
