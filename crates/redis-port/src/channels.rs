@@ -24,6 +24,8 @@ const UNSENT_MAX: usize = 4_096;
 const BATCH_BYTES_MAX: usize = 16 << 10;
 /// Distinct patterns at one node. Each message is compared with all of them.
 const PATTERNS_MAX: usize = 1_024;
+/// Steps of those comparisons for one message, of which each pattern has an equal share.
+const PATTERN_STEPS_MAX: usize = 2_000_000;
 
 /// What a connection has subscribed to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -143,7 +145,7 @@ impl Channels {
 
     fn deliver(&self, publication: &Publication) -> usize {
         let registry = self.registry.lock();
-        let filters = registry.filters(&publication.channel);
+        let filters = registry.filters(publication);
         filters.map(|filter| registry.deliver(&filter, publication)).sum()
     }
 
@@ -230,11 +232,17 @@ impl Registry {
         }
     }
 
-    /// The channel, and the patterns that match it.
-    fn filters(&self, channel: &Bytes) -> impl Iterator<Item = Filter> {
-        let patterns = self.patterns.keys().filter(|text| glob::matches(text, channel));
-        std::iter::once(Filter { kind: FilterKind::Channel, text: channel.clone() })
-            .chain(patterns.map(|text| Filter { kind: FilterKind::Pattern, text: text.clone() }))
+    /// The channel, and the patterns that match it and have a receiver.
+    fn filters(&self, publication: &Publication) -> impl Iterator<Item = Filter> {
+        let channel = &publication.channel;
+        let steps_max = PATTERN_STEPS_MAX / self.patterns.len().max(1);
+        let patterns = self.patterns.iter().filter(move |(text, subscribers)| {
+            subscribers.values().any(|subscriber| publication.is_visible_to(&subscriber.identity))
+                && glob::matches_within(text, channel, steps_max)
+        });
+        std::iter::once(Filter { kind: FilterKind::Channel, text: channel.clone() }).chain(
+            patterns.map(|(text, _)| Filter { kind: FilterKind::Pattern, text: text.clone() }),
+        )
     }
 
     fn receivers(
