@@ -5,6 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use tenure_core::{FormatVersion, LockName};
 use tenure_service::{Freshness, NewTtl, Service};
+use tokio::runtime::{Handle, RuntimeFlavor};
+use tokio::task::block_in_place;
 
 use super::{Invocation, Pacing, Program};
 use crate::channels::Publication;
@@ -60,9 +62,20 @@ impl<'a> Runner<'a> {
         let mut copy = Transaction::new(self.invocation.database, self.now, &self.names, stored);
         copy.stored_latch = self.stored_latch;
         copy.is_select_refused = format < FormatVersion::AMEND;
-        let reply = self.pacing.run(|| self.program.execute(&mut copy)).await;
+        let reply = self.pacing.run(|| self.execute(&mut copy)).await;
         let result = reply.and_then(|reply| Ok((reply, copy.changes()?)));
         Decision { copy, result }
+    }
+
+    /// During a long run, another thread takes over the other connections. A runtime without threads of its own cannot
+    /// do that.
+    fn execute(&self, copy: &mut Transaction) -> Result<Reply, Error> {
+        if self.program.may_run_long()
+            && Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread
+        {
+            return block_in_place(|| self.program.execute(copy));
+        }
+        self.program.execute(copy)
     }
 
     /// Adds the locks of a database that a script has selected for one of its keys, or an [`Auxiliary`] key that it has

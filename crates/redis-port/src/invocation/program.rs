@@ -18,6 +18,8 @@ pub(crate) const QUEUED_BYTES_MAX: usize = 256 << 10;
 
 /// The words of `EVAL` before its keys.
 const SCRIPT_WORDS: usize = 3;
+/// Most keys of a script that runs on a thread of the runtime. With more keys, its time limit is longer.
+const QUICK_SCRIPT_KEYS_MAX: usize = 1_000;
 
 pub(crate) enum Program {
     Single(Call),
@@ -85,6 +87,15 @@ impl Program {
                 calls.iter().map(execute).collect::<Result<_, _>>().map(Reply::Array)
             }
         }
+    }
+
+    /// Whether it may take longer than the time limit of one usual script.
+    pub(super) fn may_run_long(&self) -> bool {
+        let mut scripts = self.calls().iter().filter_map(|call| match call {
+            Call::Script { keys, .. } => Some(*keys),
+            _ => None,
+        });
+        scripts.next().is_some_and(|keys| keys > QUICK_SCRIPT_KEYS_MAX) || scripts.next().is_some()
     }
 
     /// Lets a `WATCH` keep what it has read.
