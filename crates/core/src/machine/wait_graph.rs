@@ -25,7 +25,7 @@ use crate::text::LockName;
 pub(super) trait WaitGraph {
     /// Identifies a ticket (a stored request that holds or waits), or a holder's upgrade from shared to exclusive.
     type Id: Clone + Ord;
-    type Owner: PartialEq;
+    type Owner: Clone + Ord;
 
     /// `None`: the lock is unknown.
     fn capacity(&self, name: &LockName) -> Option<u64>;
@@ -76,6 +76,8 @@ struct CycleSearch<'a, G: WaitGraph> {
     owners: &'a [G::Owner],
     steps: Vec<Step<G::Id>>,
     seen: BTreeSet<G::Id>,
+    /// The owners whose waits are in `steps`. One owner can have thousands of grants, and as many waits.
+    followed: BTreeSet<G::Owner>,
     /// How far each lock has been searched. Without this, each of its n waiters would scan the queue again, in O(n²) in
     /// all.
     visited: BTreeMap<LockName, VisitedLock<G::Id>>,
@@ -94,8 +96,9 @@ pub(super) fn find_cycle<G: WaitGraph>(
     owners: &[G::Owner],
     mut wait: Wait<G::Id>,
 ) -> Option<Cycle> {
-    let (steps, seen, visited) = Default::default();
-    let (mut search, mut at) = (CycleSearch { graph, owners, steps, seen, visited }, None);
+    let (steps, seen, followed, visited) = Default::default();
+    let mut search = CycleSearch { graph, owners, steps, seen, followed, visited };
+    let mut at = None;
     loop {
         for (name, claim) in &wait.wants {
             if let Some(closing) = search.visit_lock(at, &wait, name, *claim) {
@@ -122,6 +125,9 @@ impl<G: WaitGraph> CycleSearch<'_, G> {
             let owner = self.graph.owner_of(&holder);
             if self.owners.contains(&owner) {
                 return Some(holder);
+            }
+            if !self.followed.insert(owner.clone()) {
+                continue;
             }
             for waiting in self.graph.waits_of(&owner) {
                 self.add(waiting, at, name, Some(holder.clone()));

@@ -261,7 +261,7 @@ pub(crate) fn owner_of_session(session: SessionId) -> Owner {
 }
 
 /// An owner in its scope: a session or an API key.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum OwnerKey {
     Session(SessionId),
     InSession(SessionId, Owner),
