@@ -61,7 +61,9 @@ impl Machine {
 
     fn next_waiter(&self, name: &LockName) -> Option<TicketId> {
         let lock = self.state.locks.get(name)?;
-        if lock.upgrade().is_some() { None } else { self.next_in_queue(lock) }
+        // No claim is lighter than a shared one. Without room for that, the search of the queue is spared.
+        let has_room = lock.upgrade().is_none() && self.fits_now(lock, Claim::Shared);
+        if has_room { self.next_in_queue(lock) } else { None }
     }
 
     /// The first waiter whose client is connected or may still return soon.
