@@ -19,11 +19,7 @@ impl Search {
 
     /// Whether it is a part of `text`.
     pub fn is_in(&self, text: &str) -> bool {
-        if !text.is_ascii() {
-            return text.to_lowercase().contains(&self.lower_case);
-        }
-        let wanted = self.lower_case.as_bytes();
-        text.as_bytes().windows(wanted.len()).any(|part| part.eq_ignore_ascii_case(wanted))
+        text.to_lowercase().contains(&self.lower_case)
     }
 
     /// Whether it is a part of a client's owner or note, or its whole session id: ids differ in case.

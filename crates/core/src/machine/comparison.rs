@@ -105,8 +105,7 @@ impl Machine {
     /// Whether the request is a level of a re-entrant grant with this token. A release makes the grant forget the ID of
     /// its latest level, whichever level has ended. But after a lost write, a later request can have the same token.
     fn is_level_of_grant(&self, stated: &Statement, token: Token) -> bool {
-        let holders = self.state.locks.get(&stated.name).into_iter().flat_map(|it| it.holders());
-        holders.filter(|(held, _)| *held == token).map(|(_, id)| self.ticket(id)).any(|ticket| {
+        self.ticket_of_token(&stated.name, token).map(|id| self.ticket(id)).is_some_and(|ticket| {
             let is_earlier = ticket.request_number(None).is_some_and(|it| it < stated.number);
             ticket.session() == Some(stated.session) && (is_earlier || self.knows_number(stated))
         })

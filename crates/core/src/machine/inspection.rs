@@ -13,6 +13,9 @@ use crate::text::LockName;
 use crate::time::WallTime;
 use crate::view::{FoundLock, HistoryEntry, HolderWait, Page, ScanPart, WaitLink};
 
+/// Holders and waiters after which a part of a scan ends. Writes wait during a part.
+const SCANNED_TICKETS_MAX: usize = 2_000;
+
 impl Machine {
     /// What the holder with this token waits for: itself, through requests under its locks, and in other tasks of its
     /// session, in this order. A request can appear more than once.
@@ -30,7 +33,7 @@ impl Machine {
     }
 
     pub(super) fn ticket_of_token(&self, name: &LockName, token: Token) -> Option<TicketId> {
-        self.state.locks.get(name)?.holders().find(|(held, _)| *held == token).map(|(_, id)| id)
+        self.state.locks.get(name)?.holder_with(token)
     }
 
     fn holder_waits(&self, waiting: TicketId, link: WaitLink) -> Vec<HolderWait> {
@@ -47,7 +50,8 @@ impl Machine {
         self.wants_of(waiting).into_iter().map(wait).collect()
     }
 
-    /// Looks at the next [`limits::SCANNED_LOCKS_MAX`] locks with a prefix, in order of name.
+    /// Looks at the next [`limits::SCANNED_LOCKS_MAX`] locks with a prefix, in order of name, or at fewer if they have
+    /// many holders and waiters.
     pub fn scan(&self, prefix: &str, after: &str, search: Option<&Search>) -> ScanPart<FoundLock> {
         self.scan_with(prefix, after, |name, lock| {
             search.is_none_or(|search| self.is_found(search, name, lock)).then(|| {
@@ -84,10 +88,13 @@ impl Machine {
     ) -> ScanPart<Found::Item> {
         let locks = self.covered(&Page::by_name(prefix, after, 0));
         let mut part = ScanPart { found: Vec::new(), next: None };
+        let mut tickets = 0;
         for (count, (name, lock)) in (1..=limits::SCANNED_LOCKS_MAX).zip(locks) {
             part.found.extend(find(name, lock));
-            if count == limits::SCANNED_LOCKS_MAX {
+            tickets += lock.holder_count() + lock.queue_length();
+            if count == limits::SCANNED_LOCKS_MAX || tickets >= SCANNED_TICKETS_MAX {
                 part.next = Some(name.clone());
+                break;
             }
         }
         part

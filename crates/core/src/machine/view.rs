@@ -160,8 +160,7 @@ impl Machine {
     /// Whether `token` belongs to a current grant of the lock, and the lock's latest token.
     pub fn check(&self, name: &LockName, token: Token) -> (bool, Option<Token>) {
         let Some(lock) = self.state.locks.get(name) else { return (false, None) };
-        let current = lock.holders().any(|(held, _)| held == token);
-        (current, lock.latest())
+        (lock.holder_with(token).is_some(), lock.latest())
     }
 
     /// The queue position of a waiting request; `None` if it does not wait any more.

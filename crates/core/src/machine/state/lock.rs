@@ -188,6 +188,14 @@ impl Lock {
         one.into_iter().chain(many.map(|(token, ticket)| (*token, *ticket)))
     }
 
+    pub(crate) fn holder_with(&self, token: Token) -> Option<TicketId> {
+        match &self.holders {
+            Holders::None => None,
+            Holders::Latest(ticket) => (token == self.latest).then_some(*ticket),
+            Holders::Many(all) => all.get(&token).copied(),
+        }
+    }
+
     /// The latest token; `None` if the lock was never granted.
     pub(crate) fn latest(&self) -> Option<Token> {
         Some(self.latest).filter(|token| *token != Token::default())
