@@ -57,6 +57,23 @@ pub struct LockView {
 }
 
 impl LockView {
+    /// A page of locks ends with the lock that brings its holders to this number.
+    pub const PAGE_HOLDERS_MAX: usize = 10_000;
+
+    /// The first locks, up to [`Self::PAGE_HOLDERS_MAX`]. It takes no further ones from the iterator.
+    pub fn first_page(locks: impl IntoIterator<Item = Self>) -> Vec<Self> {
+        let mut page = Vec::new();
+        let mut holders = 0;
+        for lock in locks {
+            holders += lock.holders.len();
+            page.push(lock);
+            if holders >= Self::PAGE_HOLDERS_MAX {
+                break;
+            }
+        }
+        page
+    }
+
     /// The age of its oldest grant. That need not be the first, because a transfer keeps the age and raises the token.
     pub fn oldest_hold(&self) -> Option<Duration> {
         self.holders.iter().map(|view| view.holder.held_for).max()

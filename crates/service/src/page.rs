@@ -16,8 +16,8 @@ pub(crate) fn merged(page: &Page<'_>, pages: Vec<Vec<LockView>>) -> Vec<LockView
         Sort::Waiters => locks.sort_by_key(|lock| Reverse(lock.queue_length)),
         Sort::HeldFor => locks.sort_by_key(|lock| Reverse(lock.oldest_hold())),
     }
-    locks.truncate(page.limit);
-    locks
+    // If the page of a prefix has ended early, this one ends there at the latest, and so skips no lock.
+    LockView::first_page(locks.into_iter().take(page.limit))
 }
 
 #[cfg(test)]

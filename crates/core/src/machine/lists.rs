@@ -32,7 +32,7 @@ impl Machine {
         let others =
             self.matching(&page).map(|(name, _)| name).filter(|name| !ranked.contains(name));
         names.extend(others.take(page.limit - ranked.len()));
-        names.into_iter().map(|name| self.with_holders(name)).collect()
+        LockView::first_page(names.into_iter().map(|name| self.with_holders(name)))
     }
 
     /// The locks that a page can have, in order of name.

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use tenure_api::{Folder, FolderEntry, Folders, FoldersQuery};
-use tenure_core::{FoundLock, LockName, Search};
+use tenure_core::{FoundLock, LockName, LockView, Search};
 
 use super::fields::{page_limit, visible_prefixes};
 use crate::{Error, Identity, Service};
@@ -30,26 +30,30 @@ impl Service {
                 folding.entries.len() <= limit
             };
             self.backend.scan(&prefixes, after, search.as_ref(), add).await?;
-            let mut entries = folding.finish();
-            let next = entries.get(limit).map(|_| entries[limit - 1].last.clone());
-            entries.truncate(limit);
-            Ok(Folders { entries: self.with_locks(entries).await?, next })
+            self.page_with_locks(folding.finish(), limit).await
         })
     }
 
-    async fn with_locks(&self, entries: Vec<Entry>) -> Result<Vec<FolderEntry>, Error> {
+    async fn page_with_locks(&self, entries: Vec<Entry>, limit: usize) -> Result<Folders, Error> {
         let mut shown = Vec::new();
-        for Entry { folder, last } in entries {
+        let mut holders = 0;
+        let mut previous = None;
+        for (index, Entry { folder, last }) in entries.into_iter().enumerate() {
+            if index == limit || holders >= LockView::PAGE_HOLDERS_MAX {
+                return Ok(Folders { entries: shown, next: previous });
+            }
             let lock = match folder {
                 Some(_) => None,
                 None => self.backend.listed_lock(&last).await?.map(|lock| self.lock_view(lock)),
             };
+            holders += lock.as_ref().map_or(0, |lock| lock.holders.len());
+            previous = Some(last);
             // A lock can have been removed since it was found.
             if folder.is_some() || lock.is_some() {
                 shown.push(FolderEntry { folder, lock });
             }
         }
-        Ok(shown)
+        Ok(Folders { entries: shown, next: None })
     }
 }
 

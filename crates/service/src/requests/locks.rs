@@ -65,7 +65,10 @@ impl Service {
             };
             let cursor = self.backend.latest_cursor().await?.to_string();
             let locks = self.backend.locks(&page, &prefixes).await?;
-            let has_more = sort == SortName::Name && locks.len() == limit;
+            let holders: usize = locks.iter().map(|lock| lock.holders.len()).sum();
+            let is_full =
+                locks.len() == limit || holders >= tenure_core::LockView::PAGE_HOLDERS_MAX;
+            let has_more = sort == SortName::Name && is_full;
             let next = locks.last().map(|lock| lock.name.clone()).filter(|_| has_more);
             let locks = locks.into_iter().map(|lock| self.lock_view(lock)).collect();
             Ok(Locks { locks, next, cursor })

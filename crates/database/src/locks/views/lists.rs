@@ -24,7 +24,9 @@ impl Locks {
         let is_ranked: BTreeSet<&LockName> = ranked.iter().collect();
         let others = self.names_of(page).filter(|name| !is_ranked.contains(name));
         let names = ranked.iter().cloned().chain(others);
-        names.filter_map(|name| self.listed_view(&name, page)).take(page.limit).collect()
+        LockView::first_page(
+            names.filter_map(|name| self.listed_view(&name, page)).take(page.limit),
+        )
     }
 
     /// The next part of a search of the known locks.
