@@ -56,6 +56,19 @@ pub(crate) struct ConditionalWrite<'a> {
     /// The revision from which the fencing tokens or row revisions in the value were derived, if it has any. The write
     /// conflicts if a failover may have lost later revisions, because those numbers could then repeat.
     pub(crate) floor: Option<u64>,
+    /// How long it waits while another transaction has locked its row.
+    pub(crate) row_wait: Duration,
+}
+
+impl<'a> ConditionalWrite<'a> {
+    pub(crate) fn new(
+        key: &'a Key,
+        value: Option<Bytes>,
+        expected: Expected,
+        floor: Option<u64>,
+    ) -> Self {
+        ConditionalWrite { key, value, expected, floor, row_wait: REQUEST_TIMEOUT }
+    }
 }
 
 impl Context {
@@ -143,7 +156,8 @@ impl Context {
         let ConditionalWrite { key, expected, .. } = *write;
         let (key, value) = (key.clone(), write.value.clone());
         let floor = write.floor.filter(|_| value.is_some());
-        let written = self.write_in_batch(flows, KeyWrite { key, value, expected, floor }).await;
+        let request = KeyWrite { key, value, expected, floor };
+        let written = self.write_in_batch(flows, request, write.row_wait).await;
         if matches!(written, Err(CallError::Overloaded)) {
             return written;
         }
@@ -161,7 +175,7 @@ impl Context {
         value: Option<Bytes>,
         expected: Expected,
     ) -> Result<Written, CallError> {
-        self.send(flows, &ConditionalWrite { key, value, expected, floor: None }).await
+        self.send(flows, &ConditionalWrite::new(key, value, expected, None)).await
     }
 
     /// Like [`Context::write`], but gives up with an unknown outcome after a timeout. Only for records whose next

@@ -15,12 +15,16 @@ use crate::maintenance_timers::MaintenanceTimers;
 use crate::metrics::Metrics;
 use crate::options::{Scope, Settings};
 use crate::record::{Author, BASE_FORMAT, BadRecord};
-use crate::scheduler::{Batcher, Flows, Scheduler};
+use crate::scheduler::{Batcher, Flows, Scheduler, WriteAttempt, Writer};
 use crate::status::Health;
 
 /// How long a request is tried before its caller gets an error.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The first and the longest pause of a blocked write. Usually the row is locked by a write of another coordinator, which
+/// ends with its commit.
+const BLOCKED_PAUSE_MIN: Duration = Duration::from_micros(500);
+const BLOCKED_PAUSE_MAX: Duration = Duration::from_millis(256);
 /// How often the queue positions of waiters without a session are extended.
 pub(crate) const GRACE_EXTENSION_INTERVAL: Duration = Duration::from_millis(3_300);
 /// The first token of a record is at least this many times the revision at which the record was created.
@@ -79,7 +83,7 @@ impl Context {
             Arc::new(Scheduler::new(store.calls_max(), runtime.clone(), reached.clone()));
         Context {
             reads: Batcher::new(store.clone(), scheduler.clone()),
-            writes: Batcher::new(store.clone(), scheduler.clone()),
+            writes: Batcher::new(Arc::new(Writer::new(store.clone())), scheduler.clone()),
             batch_keys_max: store.batch_keys_max(),
             write_batches_from: match capabilities.driver {
                 // Earlier programs give the writes of one revision the same cursor, so their readers would miss changes.
@@ -193,13 +197,32 @@ impl Context {
         Ok(())
     }
 
-    /// Sends a write once, together with others that are ready.
+    /// Sends a write once, together with others that are ready. While it is [blocked](WriteAttempt::Blocked), it waits without a
+    /// slot, and is refused after `row_wait`.
     pub(crate) async fn write_in_batch(
         &self,
         flows: &Flows,
         write: KeyWrite,
+        row_wait: Duration,
     ) -> Result<Written, CallError> {
-        Box::pin(self.writes.execute(flows, &write, self.batch_writes_max())).await
+        let deadline = self.now() + row_wait;
+        let mut pause = BLOCKED_PAUSE_MIN;
+        loop {
+            let attempt = Box::pin(self.writes.execute(flows, &write, self.batch_writes_max()));
+            if let WriteAttempt::Sent(written) = attempt.await? {
+                return Ok(written);
+            }
+            if self.now() >= deadline || self.health.is_stopping() {
+                return Err(CallError::Overloaded);
+            }
+            self.sleep(self.jitter(pause)).await;
+            if pause < BLOCKED_PAUSE_MAX {
+                pause *= 2;
+                if pause >= BLOCKED_PAUSE_MAX {
+                    tracing::warn!(event = "write_blocked", key = %write.key);
+                }
+            }
+        }
     }
 
     pub(crate) fn batch_writes_max(&self) -> usize {

@@ -13,9 +13,12 @@ use std::sync::atomic::AtomicU32;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tenure_core::{Command, LockName, RecordState, SessionId, SubmitError, Target, Unready};
+use tenure_core::{
+    Command, LockName, RecordState, Refusal, SessionId, SubmitError, Target, Unready,
+};
 use tokio::sync::oneshot;
 
+use crate::answers::refused;
 use crate::context::Context;
 use crate::locks::cache::entry::{Disconnect, EntryState, LockEntry, PendingCommand};
 use crate::locks::cache::index::LockIndex;
@@ -24,9 +27,10 @@ use crate::locks::several::step::MultiLockStep;
 use crate::locks::worker::outcome::Reply;
 use crate::locks::worker::pending::PENDING_MAX;
 use crate::locks::worker::request_worker::RequestWorker;
+use crate::locks::worker::session_of_command;
 use crate::options::Scope;
 use crate::scheduler::Flow;
-use crate::sessions::Sessions;
+use crate::sessions::{SessionError, Sessions};
 use crate::timers::Timers;
 
 /// Locks that a program without a server keeps in memory before it forgets idle ones.
@@ -183,9 +187,21 @@ impl Locks {
         command: Command,
         step: Option<MultiLockStep>,
     ) -> Result<Reply, SubmitError> {
+        let received_at = self.context.now();
+        // Not left to the worker: all clients of the lock would wait for this session's record.
+        if let Some(handle) = session_of_command(&command)
+            && !self.sessions.has_fresh_keep_alive(handle.id)
+        {
+            match Box::pin(self.sessions.ensure_alive(&flow.clone().into(), &handle)).await {
+                Ok(_) => {}
+                Err(SessionError::Submit(error)) => return Err(error),
+                Err(SessionError::Ended(end)) => {
+                    return Ok(Reply::done(refused(Refusal::SessionEnded(end))));
+                }
+            }
+        }
         let (sender, receiver) = oneshot::channel();
-        let pending =
-            PendingCommand { command, step, received_at: self.context.now(), reply: Some(sender) };
+        let pending = PendingCommand { command, step, received_at, reply: Some(sender) };
         let (entry, is_accepted) = self.update(name, |state| state.accept(flow, pending));
         if !is_accepted {
             self.context.reached.count("lock_commands", PENDING_MAX);

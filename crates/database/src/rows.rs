@@ -270,7 +270,7 @@ impl Rows {
             self.feed.push(self.feed.end(), change.into_iter().collect(), now);
         }
         let (expected, floor) = (seen.expected, Some(seen.order));
-        let write = ConditionalWrite { key, value: Some(value), expected, floor };
+        let write = ConditionalWrite::new(key, Some(value), expected, floor);
         let outcome = self
             .context
             .write_with_timeout(flows, write, |bytes| author.authorship_in(bytes))

@@ -41,6 +41,7 @@ use tenure_store::StoreError;
 use tokio::sync::oneshot;
 
 use crate::error::CallError;
+pub(crate) use batchable::{WriteAttempt, Writer};
 pub(crate) use batcher::Batcher;
 pub(crate) use flow::{Activity, Flow, Flows};
 use queue::{CallOrder, CallQueue, QUEUED_MAX};

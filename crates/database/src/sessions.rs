@@ -274,8 +274,11 @@ impl Sessions {
         expected: Expected,
     ) -> WriteOutcome {
         let (key, author) = (session_key(id), record.author);
-        let write =
-            ConditionalWrite { key: &key, value: Some(record.encode()), expected, floor: None };
+        let mut write = ConditionalWrite::new(&key, Some(record.encode()), expected, None);
+        if record.ended == Some(SessionEnd::Expired) {
+            // The workers of the session's locks wait for this write, and a timer repeats it.
+            write.row_wait = Duration::ZERO;
+        }
         self.context
             .write_with_timeout(flows, write, |bytes| authorship_in_record(bytes, author))
             .await

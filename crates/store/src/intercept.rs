@@ -154,6 +154,10 @@ impl<I: Interceptor> Store for Intercepted<I> {
         if self.interceptor.allows_batches() { self.store.batch_keys_max() } else { 1 }
     }
 
+    fn skips_locked_rows(&self) -> bool {
+        self.interceptor.allows_batches() && self.store.skips_locked_rows()
+    }
+
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
         let Some(first) = keys.first().filter(|_| self.interceptor.allows_batches()) else {
             return Ok(vec![None; keys.len()]);

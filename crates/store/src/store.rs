@@ -112,6 +112,12 @@ pub trait Store: Send + Sync + 'static {
         1
     }
 
+    /// Whether another transaction can lock a row, and [`write_batch`](Store::write_batch) skips a write over a revision only
+    /// for that reason. [`write_if`](Store::write_if) waits for such a row; a batch of one write, of any size, does not.
+    fn skips_locked_rows(&self) -> bool {
+        false
+    }
+
     /// Reads different keys in one call, each like [`get`](Store::get). Returns a result for each, in their order.
     /// `None`: the key was skipped, and must be read alone.
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
@@ -120,7 +126,8 @@ pub trait Store: Send + Sync + 'static {
 
     /// Writes different keys in one call, each on its own condition. The values have at most
     /// [`BATCH_BYTES_MAX`](crate::BATCH_BYTES_MAX) together. Returns a result for each write, in their order.
-    /// `None`: the write was skipped and changed nothing, for example because its row is locked. It must be sent alone.
+    /// `None`: the write was skipped and changed nothing. It must be sent alone, or later if its
+    /// [row is locked](Store::skips_locked_rows).
     ///
     /// An error applies to all writes: after [`StoreError::Unknown`], any of them may be executed. Concurrent batches do not
     /// deadlock, whatever the order of their keys.

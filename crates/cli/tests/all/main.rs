@@ -30,6 +30,8 @@ mod job_health;
 mod jobs;
 mod lock;
 #[cfg(feature = "all-tests")]
+mod locked_rows;
+#[cfg(feature = "all-tests")]
 mod login;
 #[cfg(feature = "all-tests")]
 mod lost_writes;

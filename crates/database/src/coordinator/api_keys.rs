@@ -92,7 +92,7 @@ impl Coordinator {
         value: Option<Bytes>,
         expected: Expected,
     ) -> Result<bool, SubmitError> {
-        let write = ConditionalWrite { key, value, expected, floor: None };
+        let write = ConditionalWrite::new(key, value, expected, None);
         match self
             .context
             .write_with_timeout(&Flow::API_KEYS.into(), write, |_| Authorship::Forgotten)

@@ -132,8 +132,7 @@ impl Rows {
             }
             let author = self.context.author();
             record.authors = record.authors.with(author);
-            let write =
-                ConditionalWrite { key: &key, value: Some(record.encode()), expected, floor };
+            let write = ConditionalWrite::new(&key, Some(record.encode()), expected, floor);
             if self.context.has(InjectedBug::GivesIdsUnwritten) {
                 drop(self.context.write_once(flows, &key, write.value, expected).await);
                 return Ok(Ok(done));

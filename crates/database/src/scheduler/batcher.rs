@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tenure_runtime::Moment;
-use tenure_store::{BATCH_BYTES_MAX, Store};
+use tenure_store::BATCH_BYTES_MAX;
 use tokio::sync::{Notify, oneshot};
 
 use crate::error::CallError;
@@ -24,7 +24,7 @@ type SharedQueue<R> = Arc<Mutex<BatchQueue<Member<R>>>>;
 type MemberResult<R> = Result<Option<<R as Batchable>::Response>, CallError>;
 
 pub(crate) struct Batcher<R: Batchable> {
-    store: Arc<dyn Store>,
+    target: Arc<R::Target>,
     scheduler: Arc<Scheduler>,
     /// Renewals have batches of their own, so that a slow batch of other work does not delay them.
     renewals: SharedQueue<R>,
@@ -55,9 +55,9 @@ struct BatchSlot<R: Batchable> {
 }
 
 impl<R: Batchable> Batcher<R> {
-    pub(crate) fn new(store: Arc<dyn Store>, scheduler: Arc<Scheduler>) -> Self {
+    pub(crate) fn new(target: Arc<R::Target>, scheduler: Arc<Scheduler>) -> Self {
         let queue = || Arc::new(Mutex::new(BatchQueue::new()));
-        Batcher { store, scheduler, renewals: queue(), others: queue() }
+        Batcher { target, scheduler, renewals: queue(), others: queue() }
     }
 
     /// Executes a request in a batch of at most `keys_max`.
@@ -82,8 +82,9 @@ impl<R: Batchable> Batcher<R> {
         slot: impl Borrow<CallSlot> + Send + 'static,
         request: &R,
     ) -> Result<R::Response, CallError> {
-        let (request, store) = (request.clone(), self.store.clone());
-        let call = async move { slot.borrow().run(request.send(&*store)).await };
+        let request = request.clone();
+        let target = self.target.clone();
+        let call = async move { slot.borrow().run(request.send(&target)).await };
         self.scheduler.run_detached(call).await
     }
 
@@ -101,7 +102,7 @@ impl<R: Batchable> Batcher<R> {
             match batch.len() {
                 0 => {}
                 1 => return self.send_alone(slot, request).await.map(Some),
-                _ => runtime.spawn(Box::pin(slot.send(batch, self.store.clone()))),
+                _ => runtime.spawn(Box::pin(slot.send(batch, self.target.clone()))),
             }
         }
         match (&mut member.reply).await? {
@@ -152,11 +153,11 @@ impl<R: Batchable> Batcher<R> {
 }
 
 impl<R: Batchable> BatchSlot<R> {
-    async fn send(self, batch: Vec<Member<R>>, store: Arc<dyn Store>) {
+    async fn send(self, batch: Vec<Member<R>>, target: Arc<R::Target>) {
         batch.iter().for_each(|member| member.wakeup.notify_one());
         let (requests, replies): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|member| (member.request, member.reply)).unzip();
-        let results = self.slot.run(R::send_all(requests, &*store)).await;
+        let results = self.slot.run(R::send_all(requests, &target)).await;
         // Before the replies: a skipped request waits for another slot in its old order.
         drop(self);
         let results: Vec<_> = match results {

@@ -132,6 +132,12 @@ impl Sessions {
         validity.ok_or(RECORD_CHANGED)
     }
 
+    /// Whether [`Self::ensure_alive`] would answer from memory.
+    pub(crate) fn has_fresh_keep_alive(&self, id: SessionId) -> bool {
+        let now = self.context.now();
+        self.known(id).is_some_and(|entry| entry.state.lock().fresh_keep_alive(now).is_some())
+    }
+
     /// Like [`Self::ensure_alive`], for a client that has proved its identity by something other than the session's secret.
     pub(crate) async fn ensure_alive_unchecked(
         &self,

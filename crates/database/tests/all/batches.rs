@@ -1,6 +1,7 @@
 //! Requests that share a call of the database.
 
 mod batching_store;
+mod locked_rows;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,8 +90,8 @@ async fn two_clients_are_not_delayed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn locked_or_refused_row_affects_no_other() {
-    for (fault, is_granted) in [("locked", true), ("refused", false)] {
+async fn skipped_or_refused_write_affects_no_other() {
+    for (fault, is_granted) in [("skipped", true), ("refused", false)] {
         let mut times = acquire_beside(&server().await.1, fault).await;
         assert_eq!(times.pop().unwrap().is_some(), is_granted);
         assert!(times.iter().all(|time| time.unwrap() < PROMPTLY), "{times:?}");

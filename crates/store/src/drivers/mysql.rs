@@ -111,6 +111,10 @@ impl Tables for MySql {
         if self.has_batches { BATCH_KEYS_MAX } else { 1 }
     }
 
+    fn skips_locked_rows(&self) -> bool {
+        self.has_batches
+    }
+
     fn id(&self) -> &str {
         &self.id
     }

@@ -127,6 +127,10 @@ impl Tables for Postgres {
         BATCH_KEYS_MAX
     }
 
+    fn skips_locked_rows(&self) -> bool {
+        true
+    }
+
     fn id(&self) -> &str {
         &self.id
     }

@@ -45,6 +45,15 @@ async fn check_locked_row(store: &dyn Store, lock_row: impl Future) {
         matches!(results[..], [Some(Written::At(_)), None, Some(Written::Conflict)]),
         "{results:?}"
     );
+    for value in [writes[1].value.clone(), None] {
+        let alone = [KeyWrite { value, ..writes[1].clone() }];
+        assert_eq!(store.write_batch(&alone).await.unwrap(), [None]);
+    }
+    assert_eq!(store.write_batch(&writes[..1]).await.unwrap(), [Some(Written::Conflict)]);
+    let large = Some(Bytes::from(vec![7; store.capabilities().value_bytes_max]));
+    let large = [KeyWrite { value: large, ..next_write(store, "free").await }];
+    assert!(matches!(store.write_batch(&large).await.unwrap()[..], [Some(Written::At(_))]));
+    assert!(store.skips_locked_rows());
     assert_eq!(text(store, "locked").await, "first");
 }
 

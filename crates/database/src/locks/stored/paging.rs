@@ -25,7 +25,7 @@ use tenure_core::{FormatVersion, LockName, long_timer};
 use tenure_store::{Expected, Found, Key, KeyWrite, Written};
 
 use crate::conditional_write::ConditionalWrite;
-use crate::context::{Context, unreadable_record};
+use crate::context::{Context, REQUEST_TIMEOUT, unreadable_record};
 use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
@@ -128,7 +128,7 @@ impl Locks {
         // Keep the list of recent writers: one whose write got no response looks for itself there.
         let record = LockRecord { changes: Vec::new(), metadata, body, ..(*record).clone() };
         let (key, value) = (&lock_key(name), Some(record.encode()));
-        let write = ConditionalWrite { key, value, expected, floor: Some(floor) };
+        let write = ConditionalWrite::new(key, value, expected, Some(floor));
         if let Written::At(_) = self.context.send(flows, &write).await? {
             tracing::error!(
                 event = "pages_lost",
@@ -201,7 +201,11 @@ impl Context {
         // written.
         let (key, value) = (record.id.key(), Some(record.encode()));
         let written = self
-            .write_in_batch(flows, KeyWrite { key, value, expected: Expected::Absent, floor: None })
+            .write_in_batch(
+                flows,
+                KeyWrite { key, value, expected: Expected::Absent, floor: None },
+                REQUEST_TIMEOUT,
+            )
             .await;
         self.metrics.wrote(&written);
         let Ok(Written::At(revision)) = written else { return None };

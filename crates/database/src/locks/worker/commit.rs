@@ -100,7 +100,7 @@ impl Locks {
         author: Author,
     ) -> WriteOutcome {
         let (key, expected, floor) = (&lock_key(&entry.name), before.expected, Some(before.floor));
-        let write = ConditionalWrite { key, value: Some(value), expected, floor };
+        let write = ConditionalWrite::new(key, Some(value), expected, floor);
         let on_timeout = |error| {
             batch.pending.iter_mut().for_each(|pending| pending.fail(error));
             self.fail_overdue(entry);
@@ -208,7 +208,7 @@ impl Locks {
         let record = self.new_record(snapshot, &mut content, layout, author);
         let key = lock_key(&entry.name);
         let (expected, value) = (snapshot.expected, Some(record.encode()));
-        let write = ConditionalWrite { key: &key, value, expected, floor: None };
+        let write = ConditionalWrite::new(&key, value, expected, None);
         self.invalidate(entry);
         let read_at = self.context.now();
         let on_timeout = |_| self.fail_overdue(entry);

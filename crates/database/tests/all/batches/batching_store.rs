@@ -14,7 +14,7 @@ use tenure_store::{
 use tokio::time::sleep;
 
 pub(super) const CALL_TIME: Duration = Duration::from_millis(4);
-/// How long a write of a key that is `stuck` or `locked` takes. A batch skips only the second.
+/// How long a write takes if its key is `stuck` or `skipped`, or its row is locked. A batch leaves out the last two.
 pub(super) const STUCK_TIME: Duration = Duration::from_secs(3);
 const KEYS_MAX: usize = 64;
 
@@ -22,11 +22,27 @@ pub(super) struct BatchingStore {
     driver: &'static str,
     memory: Memory,
     write_calls: Mutex<Vec<usize>>,
+    locked_prefixes: Mutex<Vec<String>>,
 }
 
 impl BatchingStore {
     pub(super) fn new(driver: &'static str) -> Arc<Self> {
-        Arc::new(BatchingStore { driver, memory: Memory::new(), write_calls: Mutex::default() })
+        Arc::new(BatchingStore {
+            driver,
+            memory: Memory::new(),
+            write_calls: Mutex::default(),
+            locked_prefixes: Mutex::default(),
+        })
+    }
+
+    /// Another transaction locks the rows with these prefixes, and no others.
+    pub(super) fn lock_rows(&self, prefixes: impl IntoIterator<Item = String>) {
+        *self.locked_prefixes.lock() = Vec::from_iter(prefixes);
+    }
+
+    fn is_skipped(&self, key: &Key) -> bool {
+        let is_locked = |prefix: &String| key.as_str().starts_with(prefix);
+        key.as_str().ends_with("skipped") || self.locked_prefixes.lock().iter().any(is_locked)
     }
 
     /// The number of writes in each call since the last time.
@@ -43,8 +59,9 @@ impl BatchingStore {
     async fn begin_write(&self, keys: &[&Key]) -> Result<(), StoreError> {
         self.write_calls.lock().push(keys.len());
         let has = |fault| keys.iter().any(|key| key.as_str().ends_with(fault));
+        let is_slow = has("stuck") || keys.iter().any(|key| self.is_skipped(key));
         // Paused clock.
-        sleep(if has("stuck") || has("locked") { STUCK_TIME } else { CALL_TIME }).await;
+        sleep(if is_slow { STUCK_TIME } else { CALL_TIME }).await;
         if has("refused") { Err(StoreError::Refused("by a trigger".into())) } else { Ok(()) }
     }
 }
@@ -61,6 +78,10 @@ impl Store for BatchingStore {
 
     fn batch_keys_max(&self) -> usize {
         KEYS_MAX
+    }
+
+    fn skips_locked_rows(&self) -> bool {
+        self.driver == "postgres"
     }
 
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
@@ -89,7 +110,7 @@ impl Store for BatchingStore {
         let bytes: usize = writes.iter().flat_map(|write| &write.value).map(Bytes::len).sum();
         assert!(writes.len() <= KEYS_MAX && bytes <= BATCH_BYTES_MAX);
         let keys = writes.iter().map(|write| &write.key);
-        let tried: Vec<_> = keys.filter(|key| !key.as_str().ends_with("locked")).collect();
+        let tried: Vec<_> = keys.filter(|key| !self.is_skipped(key)).collect();
         self.begin_write(&tried).await?;
         let mut results = Vec::new();
         for write in writes {

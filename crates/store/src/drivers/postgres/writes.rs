@@ -44,15 +44,17 @@ SELECT coalesce(n, CASE WHEN w.holds IS NOT NULL THEN 0 END) FROM checked w LEFT
     };
 }
 
-/// The most frequent write, with less work for the server than [`write_all`]. It returns no row after a conflict.
+/// The most frequent batch: one write that replaces a value. It is less work for the server than [`write_all`], and has the
+/// same result.
 const REPLACE: &str = concat!(
     "
-WITH held AS (SELECT FROM tenure.kv WHERE key = $1 AND rev = $4 FOR UPDATE),
+WITH held AS (SELECT FROM tenure.kv WHERE key = $1 AND rev = $4 FOR UPDATE SKIP LOCKED),
   drawn AS (UPDATE tenure.feed SET n = n + 1 WHERE p = $2 AND EXISTS (SELECT FROM held) RETURNING n),
   written AS (UPDATE tenure.kv SET rev = drawn.n, value = ",
     value_or_reference!("$3", "$2"),
-    " FROM drawn WHERE key = $1)
-INSERT INTO tenure.change SELECT $2, n, $1, $4, $3, now() FROM drawn RETURNING n"
+    " FROM drawn WHERE key = $1),
+  logged AS (INSERT INTO tenure.change SELECT $2, n, $1, $4, $3, now() FROM drawn RETURNING n)
+SELECT coalesce((SELECT n FROM logged), (SELECT 0 WHERE NOT EXISTS (SELECT FROM tenure.kv WHERE key = $1 AND rev = $4)))"
 );
 
 /// Returns the new revision, or 0 after a conflict. The result is complete only when the server is ready for the next
@@ -62,7 +64,6 @@ pub(super) async fn write(
     write: Write<'_>,
 ) -> Result<i64, sqlx::Error> {
     let revision = match (write.expected, write.value) {
-        (1.., Some(_)) => replace(connection, write).await?,
         (0, None) => delete_absent(connection, write).await?,
         _ => execute(connection, write_all!("FOR UPDATE"), &[write]).await?.pop().flatten(),
     };
@@ -74,7 +75,10 @@ pub(super) async fn write_batch(
     connection: &mut PgConnection,
     writes: &[Write<'_>],
 ) -> Result<Vec<Option<i64>>, sqlx::Error> {
-    execute(connection, write_all!("FOR UPDATE SKIP LOCKED"), writes).await
+    match writes {
+        [write @ Write { expected: 1.., value: Some(_), .. }] => replace(connection, write).await,
+        _ => execute(connection, write_all!("FOR UPDATE SKIP LOCKED"), writes).await,
+    }
 }
 
 async fn execute(
@@ -93,14 +97,14 @@ async fn execute(
 
 async fn replace(
     connection: &mut PgConnection,
-    write: Write<'_>,
-) -> Result<Option<i64>, sqlx::Error> {
+    write: &Write<'_>,
+) -> Result<Vec<Option<i64>>, sqlx::Error> {
     query_scalar(REPLACE)
         .bind(write.key.as_str().as_bytes())
         .bind(int(write.partition))
         .bind(write.value)
         .bind(write.expected)
-        .fetch_optional(connection)
+        .fetch_all(connection)
         .await
 }
 

@@ -164,6 +164,10 @@ impl<T: Tables> Store for SqlStore<T> {
         self.0.tables.batch_keys_max()
     }
 
+    fn skips_locked_rows(&self) -> bool {
+        self.0.tables.skips_locked_rows()
+    }
+
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
         Ok(self.read(keys).await?.into_iter().map(Some).collect())
     }

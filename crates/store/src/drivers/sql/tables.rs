@@ -137,6 +137,11 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
     /// See [`Store::batch_keys_max`](crate::Store::batch_keys_max).
     fn batch_keys_max(&self) -> usize;
 
+    /// See [`Store::skips_locked_rows`](crate::Store::skips_locked_rows).
+    fn skips_locked_rows(&self) -> bool {
+        false
+    }
+
     /// See [`Store::upgrade_layout`](crate::Store::upgrade_layout).
     async fn upgrade_layout(&self) -> Result<(), StoreError> {
         Ok(())
