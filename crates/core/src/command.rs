@@ -14,6 +14,7 @@ use crate::caller::{Caller, Quota};
 use crate::claim::Claim;
 use crate::id::{LeaseRecord, Permits, SessionHandle, SessionId, SessionSecret, TicketId, Token};
 use crate::job::{JobCommand, Start};
+use crate::prefixes::Prefixes;
 use crate::purpose::Purpose;
 use crate::receipt::Receipt;
 use crate::row::{TakeIds, WriteRow};
@@ -403,6 +404,13 @@ impl NameScope {
                 prefixes.iter().any(|prefix| prefix.covers(name.as_str()))
             }
         }
+    }
+
+    /// Whether all `names` are in scope. It does not compare each name with each prefix.
+    pub fn covers_all<'a>(&self, names: impl IntoIterator<Item = &'a LockName>) -> bool {
+        let NameScope::Under(given) = self else { return true };
+        let prefixes = Prefixes::from_iter(given.iter().cloned());
+        names.into_iter().all(|name| !given.is_empty() && prefixes.covers(name.as_str()))
     }
 }
 

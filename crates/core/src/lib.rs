@@ -67,6 +67,7 @@ mod long_timer;
 mod machine;
 mod message;
 mod overload;
+mod prefixes;
 mod purpose;
 mod receipt;
 mod row;
@@ -122,6 +123,7 @@ pub use machine::single_record::AttachedSession;
 pub use machine::state::sequences::Sequences;
 pub use message::{Backlog, ListenerEvent, Message, MessageData};
 pub use overload::{ReachedLimit, ReachedLimits, Share, Tally, WorkClass};
+pub use prefixes::{Prefixes, has_prefix_in};
 pub use purpose::{Purpose, RunEnd};
 pub use receipt::Receipt;
 pub use row::{

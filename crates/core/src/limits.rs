@@ -93,6 +93,10 @@ pub const JOB_DETAIL_BYTES_MAX: usize = 120;
 pub const SESSIONS_MAX: usize = 1_000_000;
 /// Most API keys created at run time.
 pub const KEYS_MAX: usize = 10_000;
+/// Most prefixes of a new API key. Stored and configured keys can have more.
+pub const KEY_PREFIXES_MAX: usize = 1_000;
+/// Most prefixes that new API keys can bring all keys created at run time to. Each server reads them every second.
+pub const PREFIXES_MAX: usize = 100_000;
 /// Largest previous value in bytes that the change of a row includes. With a database, it is written together
 /// with the new value.
 pub const PREVIOUS_BYTES_MAX: usize = 8 * 1024;

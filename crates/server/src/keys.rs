@@ -10,7 +10,7 @@ mod refresh;
 mod secrets;
 
 use std::cell::RefCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -18,7 +18,7 @@ use http::{HeaderMap, header};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
-use tenure_core::{KeyName, KeyRecord, Quota, ReachedLimit, Role};
+use tenure_core::{KeyName, KeyRecord, Prefix, Prefixes, Quota, ReachedLimit, Role};
 use tenure_service::KeyPrefixes;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -66,6 +66,7 @@ struct Table {
     by_hash: HashMap<[u8; 32], Arc<Entry>>,
     by_subject: HashMap<CertificateName, Arc<Entry>>,
     prefixes: Arc<KeyPrefixes>,
+    prefixes_by_key: HashMap<KeyName, Prefixes>,
     rates: HashMap<KeyName, Arc<RateLimiter>>,
     has_several: bool,
 }
@@ -264,7 +265,7 @@ impl Keys {
 
     fn rebuild(&self, sources: &Sources) {
         let old = self.0.table.load_full();
-        let new = Table::of(sources, old.rates.clone(), Instant::now());
+        let new = Table::of(sources, &old, Instant::now());
         let is_same = new.has_same_rights(&old);
         self.0.table.store(Arc::new(new));
         // The table is rebuilt every second; open responses are woken only if it has changed.
@@ -309,25 +310,35 @@ impl Keys {
 }
 
 impl Table {
-    /// Builds the table. The state of rate limits is kept. A configured key has precedence over one of the same name
-    /// that was created at run time.
-    fn of(sources: &Sources, rates: HashMap<KeyName, Arc<RateLimiter>>, now: Instant) -> Self {
-        let mut table = Table { rates, ..Table::default() };
+    /// Builds the table. It keeps the state of the rate limits of the `old` one, and shares its prefixes where they are the
+    /// same. A configured key has precedence over one of the same name that was created at run time.
+    fn of(sources: &Sources, old: &Table, now: Instant) -> Self {
+        let mut table = Table { rates: old.rates.clone(), ..Table::default() };
         for key in &sources.run_time {
             if sources.fixed.iter().any(|fixed| fixed.name == key.name) {
                 continue;
             }
-            table.add_run_time(key, now);
+            table.add_run_time(key, old.prefixes_for(&key.name, &key.prefixes), now);
         }
         for key in &sources.fixed {
-            table.add_fixed(key, now);
+            table.add_fixed(key, old.prefixes_for(&key.name, &key.prefixes), now);
         }
-        let keys = table.by_hash.values().chain(table.by_subject.values()).map(|it| &it.identity);
-        table.prefixes = Arc::new(KeyPrefixes::new(keys.map(|key| (&key.name, &key.prefixes[..]))));
-        let names: HashSet<KeyName> = table.names().cloned().collect();
-        table.rates.retain(|name, _| names.contains(name));
-        table.has_several = names.len() > 1;
+        let entries = table.by_hash.values().chain(table.by_subject.values());
+        let keys = Vec::from_iter(entries.map(|entry| &entry.identity));
+        table.prefixes_by_key =
+            keys.iter().map(|it| (it.name.clone(), it.prefixes.clone())).collect();
+        table.prefixes = match table.has_same_rights(old) {
+            true => old.prefixes.clone(),
+            false => Arc::new(KeyPrefixes::new(keys.iter().map(|it| (&it.name, &it.prefixes[..])))),
+        };
+        table.rates.retain(|name, _| table.prefixes_by_key.contains_key(name));
+        table.has_several = table.prefixes_by_key.len() > 1;
         table
+    }
+
+    fn prefixes_for(&self, key: &KeyName, given: &[Prefix]) -> Prefixes {
+        let known = self.prefixes_by_key.get(key).filter(|known| known[..] == *given);
+        known.cloned().unwrap_or_else(|| given.iter().cloned().collect())
     }
 
     /// The entry of a key, which may have expired.
@@ -355,16 +366,11 @@ impl Table {
             && self.by_subject.iter().all(|(name, entry)| same(entry, other.by_subject.get(name)))
     }
 
-    fn names(&self) -> impl Iterator<Item = &KeyName> {
-        let entries = self.by_hash.values().chain(self.by_subject.values());
-        entries.map(|entry| &entry.identity.name)
-    }
-
-    fn add_fixed(&mut self, key: &KeyConfig, now: Instant) {
+    fn add_fixed(&mut self, key: &KeyConfig, prefixes: Prefixes, now: Instant) {
         let identity = Identity {
             name: key.name.clone(),
             roles: key.roles.clone(),
-            prefixes: key.prefixes.clone(),
+            prefixes,
             ttl_max: key.ttl_max,
             quota: key.quota.clone(),
             sha256: key.sha256,
@@ -389,11 +395,11 @@ impl Table {
         }
     }
 
-    fn add_run_time(&mut self, key: &KeyRecord, now: Instant) {
+    fn add_run_time(&mut self, key: &KeyRecord, prefixes: Prefixes, now: Instant) {
         let identity = Identity {
             name: key.name.clone(),
             roles: key.roles.clone(),
-            prefixes: key.prefixes.clone(),
+            prefixes,
             ttl_max: key.ttl_max,
             quota: Some(key.quota.clone()).filter(|quota| *quota != Quota::default()),
             sha256: Some(key.sha256),

@@ -16,9 +16,9 @@ use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Agreement, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
     HolderWait, KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit,
-    Receipt, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
-    SessionHandle, SessionId, SessionReceiver, SessionView, Statement, Stats, SubmitError,
-    TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
+    Recall, Receipt, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
+    SessionFilter, SessionHandle, SessionId, SessionReceiver, SessionView, Statement, Stats,
+    SubmitError, TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 
 use crate::feed::{Cursor, InvalidCursor, Subscription};
@@ -71,6 +71,14 @@ pub trait Backend: Any + Debug + Send + Sync {
 
     /// One lock; an unused one is free.
     fn lock<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, LockView>;
+
+    /// The recall of the grant with this token. `None` also if the lock cannot be read.
+    fn recall_of<'a>(&'a self, name: &'a LockName, token: Token) -> BoxFuture<'a, Option<Recall>> {
+        Box::pin(async move {
+            let holders = self.lock(name).await.ok()?.holders;
+            holders.into_iter().find(|held| held.holder.token == token)?.recall
+        })
+    }
 
     /// A page of the locks whose names begin with one of `prefixes`, in the page's order; the page's own prefix is
     /// ignored. The prefixes are sorted, and none begins with another.

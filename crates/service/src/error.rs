@@ -176,7 +176,9 @@ impl Error {
     /// The key's prefixes do not cover the name, or not all names where that is needed.
     pub fn outside_prefixes(identity: &Identity) -> Self {
         let mut error = Self::from(Forbidden { needs: Needs::Prefix });
-        let own: Vec<&str> = identity.prefixes.iter().map(|prefix| prefix.as_str()).collect();
+        // More would be cut off.
+        let shown = identity.prefixes.iter().take(REPEATED_BYTES_MAX);
+        let own: Vec<&str> = shown.map(|prefix| prefix.as_str()).collect();
         if own.contains(&"") {
             error.detail = Some("this needs a key without prefixes, even an empty one".to_owned());
         } else if !own.is_empty() {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use tenure_api::ChangeEvent;
-use tenure_core::{Caller, KeyName, NameScope, Prefix, Quota, Role};
+use tenure_core::{Caller, KeyName, NameScope, Prefixes, Quota, Role};
 
 /// The API key behind a request. One value is shared by all requests of the key.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,7 +14,7 @@ pub struct Identity {
     /// Its roles. Each includes the ones before it: read, lock, write, operator.
     pub roles: Vec<Role>,
     /// The names it may read and change begin with one of these; empty: all names.
-    pub prefixes: Vec<Prefix>,
+    pub prefixes: Prefixes,
     /// The longest time to live that it may request.
     pub ttl_max: Option<Duration>,
     /// How many locks, waiters and sessions it may have at once.
@@ -44,7 +44,7 @@ impl Identity {
 
     /// Whether the key's prefixes cover `name`.
     pub fn covers(&self, name: &str) -> bool {
-        self.prefixes.is_empty() || self.prefixes.iter().any(|prefix| prefix.covers(name))
+        self.prefixes.covers(name)
     }
 
     /// A change without the names that the key does not cover; `None` if it is the change of such a name.
@@ -70,9 +70,8 @@ impl Identity {
     /// Whether it has all rights of `other`, on the same names.
     pub fn includes(&self, other: &Identity) -> bool {
         let has = |role: &Role| self.roles.iter().any(|own| own >= role);
-        let covered = |prefix: &Prefix| self.covers(prefix.as_str());
-        let names = self.prefixes.is_empty()
-            || !other.prefixes.is_empty() && other.prefixes.iter().all(covered);
+        // Usually both share their prefixes, and then the comparison looks at none of them.
+        let names = self.prefixes == other.prefixes || self.prefixes.includes(&other.prefixes);
         names && other.roles.iter().all(has)
     }
 
@@ -191,6 +190,8 @@ pub enum NotIdentified {
 
 #[cfg(test)]
 mod tests {
+    use tenure_core::Prefix;
+
     use super::*;
 
     fn key(roles: &[Role], prefixes: &[&str]) -> Identity {

@@ -11,12 +11,12 @@ mod runs;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use futures::future::BoxFuture;
 use tenure_api::{BadReason, Incident, IncidentKind, Incidents, IncidentsQuery};
-use tenure_core::{RowView, RowsPage, TableName, Topic};
+use tenure_core::{RowView, RowsPage, TableName, Topic, has_prefix_in};
 
 use crate::requests::page_limit;
 use crate::{Error, Identity, Service, visible_prefixes};
@@ -37,11 +37,11 @@ impl Service {
         Box::pin(async move {
             let (prefixes, limit) = (checked_prefixes(identity, &query)?, page_limit(query.limit)?);
             let is_wanted = |name: &Topic| {
-                prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
+                has_prefix_in(&prefixes, String::as_str, name.as_str())
                     && query.name.as_ref().is_none_or(|wanted| wanted.as_str() == name.as_str())
             };
             let keys = self.host.key_prefixes();
-            let shares = Vec::from_iter(prefixes.iter().map(|prefix| keys.key_of(prefix)));
+            let shares = BTreeSet::from_iter(prefixes.iter().map(|prefix| keys.key_of(prefix)));
             // The mark of a reached limit can be at any lock of the same share, and earlier in the minute.
             let has_same_share =
                 |name: &Topic| is_wanted(name) || shares.contains(&keys.key_of(name.as_str()));

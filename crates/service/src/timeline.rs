@@ -16,7 +16,7 @@ use tenure_api::{BadReason, Lane, Timeline, TimelineQuery};
 use tenure_core::limits::PAGE_MAX;
 use tenure_core::{
     Action, HistoryEntry, KeyName, LockChange, LockName, LockView, Note, Owner, Page, Search,
-    SessionId, Sort, WallTime,
+    SessionId, Sort, WallTime, has_prefix_in,
 };
 
 use crate::{Error, Identity, Service, duration_within, visible_prefixes};
@@ -59,7 +59,7 @@ impl Selection {
 
     fn has(&self, change: &LockChange) -> bool {
         let LockChange { name, owner, note, session, by, .. } = change;
-        self.prefixes.iter().any(|prefix| name.as_str().starts_with(prefix))
+        has_prefix_in(&self.prefixes, String::as_str, name.as_str())
             && self.name.as_ref().is_none_or(|wanted| wanted == name)
             && self.finds(name, owner.as_ref(), note.as_ref(), *session, by.as_ref())
     }

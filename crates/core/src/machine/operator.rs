@@ -32,8 +32,10 @@ impl Machine {
 
     fn holders_of(&self, name: &LockName, token: Option<Token>) -> Vec<TicketId> {
         let Some(lock) = self.state.locks.get(name) else { return vec![] };
-        let wanted = |held: Token| token.is_none_or(|token| token == held);
-        lock.holders().filter(|(held, _)| wanted(*held)).map(|(_, id)| id).collect()
+        match token {
+            Some(token) => Vec::from_iter(lock.holder_with(token)),
+            None => lock.holders().map(|(_, id)| id).collect(),
+        }
     }
 
     /// Ends the grant with this token, or all grants of the lock. If the token is not a current one, nothing
@@ -84,7 +86,7 @@ impl Machine {
         ids: impl IntoIterator<Item = &'a TicketId>,
     ) -> bool {
         let parts = |id| self.ticket(id).parts.as_slice().iter();
-        ids.into_iter().all(|id| parts(*id).all(|part| scope.covers(&part.name)))
+        scope.covers_all(ids.into_iter().flat_map(|id| parts(*id)).map(|part| &part.name))
     }
 
     /// Sets the number of permits of a busy semaphore until it is idle, whatever number later requests name.

@@ -12,7 +12,7 @@ use crate::answer::{Answer, OperatorAction, Recall, Refusal, Renewed};
 use crate::attributes::Attributes;
 use crate::command::{Renew, Shorten, Target};
 use crate::earlier::marks;
-use crate::id::{LeaseRecord, SessionId, TicketId, lease_key};
+use crate::id::{LeaseRecord, SessionId, TicketId, Token, lease_key};
 use crate::text::LockName;
 use crate::time::Time;
 
@@ -227,6 +227,11 @@ impl Machine {
     pub(super) fn recall_of_lock(&self, id: TicketId, name: &LockName) -> Option<Recall> {
         let recalls = &self.ticket(id).cold.as_ref()?.recalls;
         Some(self.recall_details(recalls.iter().find(|recall| recall.name == *name)?))
+    }
+
+    /// The recall of the grant with this token.
+    pub fn recall_of_token(&self, name: &LockName, token: Token) -> Option<Recall> {
+        self.recall_of_lock(self.ticket_of_token(name, token)?, name)
     }
 
     fn recall_details(&self, recall: &RecallRecord) -> Recall {

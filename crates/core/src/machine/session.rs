@@ -29,6 +29,11 @@ impl Machine {
         }
     }
 
+    /// Whether a session is open.
+    pub fn has_session(&self, id: SessionId) -> bool {
+        self.state.sessions.contains_key(&id)
+    }
+
     pub(super) fn open_session(&mut self, open: &OpenSession) -> RuleResult<Answer> {
         check_ttl(open.ttl)?;
         let request = open_key(open);

@@ -109,8 +109,7 @@ impl Coordinator {
             EndedBy::Operator { reason, scope } => {
                 let names = self.locks.index.lock().locks_of_session(end.id);
                 let is_seen = record.key == end.caller.key || !names.is_empty();
-                let covers = names.iter().all(|name| scope.covers(name));
-                if *scope != NameScope::All && !(is_seen && covers) {
+                if *scope != NameScope::All && !(is_seen && scope.covers_all(&names)) {
                     return Err(Refusal::OutOfScope);
                 }
                 let force = OperatorAction { by: end.caller.key.clone(), reason: reason.clone() };

@@ -16,7 +16,7 @@ impl Client for Anyone {
         Ok(Arc::new(Identity {
             name: KeyName::new("test").unwrap(),
             roles: vec![Role::Lock],
-            prefixes: Vec::new(),
+            prefixes: tenure_core::Prefixes::default(),
             ttl_max: None,
             quota: None,
             sha256: None,

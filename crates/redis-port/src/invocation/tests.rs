@@ -125,7 +125,7 @@ fn begin(port: &Port, commands: &mut Commands, command: &str) -> Step {
     let identity = Identity {
         name: KeyName::new("test").unwrap(),
         roles: vec![Role::Lock],
-        prefixes: Vec::new(),
+        prefixes: tenure_core::Prefixes::default(),
         ttl_max: None,
         quota: None,
         sha256: None,

@@ -117,6 +117,26 @@ async fn an_open_response_ends_when_its_key_expires_or_loses_a_role() {
     revoked.await.expect("nothing else tells of the end");
 }
 
+#[tokio::test]
+async fn prefixes_of_a_stored_key_are_prepared_once_however_many_they_are() {
+    let keys = keys(vec![]);
+    let prefixes = (0..30_000).map(|number| Prefix::new(&format!("a/{number}/")).unwrap());
+    let mut key = KeyRecord { prefixes: prefixes.collect(), ..record("ci", "secret") };
+    let read = |key: &KeyRecord| {
+        keys.replace_run_time(vec![key.clone()]);
+        (keys.identify_secret(b"secret", &any_peer()).unwrap(), keys.prefixes())
+    };
+    let (first, first_of_all) = read(&key);
+    let (second, second_of_all) = read(&key);
+    assert!(first.covers("a/29999/db") && !first.covers("a/30000/db"));
+    assert!(std::ptr::eq(&first.prefixes[..], &second.prefixes[..]));
+    assert!(Arc::ptr_eq(&first_of_all, &second_of_all));
+    assert!(keys.revoked(&first).now_or_never().is_none());
+    key.prefixes.pop();
+    read(&key);
+    assert!(keys.revoked(&first).now_or_never().is_some());
+}
+
 #[tokio::test(start_paused = true)]
 async fn secrets_of_a_key_share_its_rate_and_a_new_rate_applies_at_once() {
     let keys = keys(Vec::new());

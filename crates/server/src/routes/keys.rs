@@ -8,7 +8,9 @@ use tenure_api::{
     BadReason, Code, KeyList, KeyRequest, KeyRotation, KeySecret, KeyView, Problem, RoleName,
     Seconds,
 };
-use tenure_core::{Answer, Command, KeyName, KeyRecord, OldSecret, Prefix, Quota, Role, limits};
+use tenure_core::{
+    Answer, Command, DeniedBy, KeyName, KeyRecord, OldSecret, Prefix, Quota, Refusal, Role, limits,
+};
 use tenure_service::{Reply, duration_within};
 
 use super::call::Call;
@@ -38,6 +40,11 @@ pub(super) async fn make(mut call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Operator)?;
     let request: KeyRequest = call.read().await?;
     governs(&caller, &request.prefixes)?;
+    if request.prefixes.len() > limits::KEY_PREFIXES_MAX {
+        let max = limits::KEY_PREFIXES_MAX;
+        let detail = format!("a key can have at most {max} `prefixes`: use fewer and shorter ones");
+        return Err(Error::field("prefixes", BadReason::Range, detail));
+    }
     if request.roles.is_empty() {
         return Err(Error::field(
             "roles",
@@ -50,9 +57,15 @@ pub(super) async fn make(mut call: Call) -> Result<Response, Error> {
         let detail = "the `name` of a key must not contain `/`, or be `.` or `..`";
         return Err(Error::field("name", BadReason::Syntax, detail));
     }
-    if call.app.keys.is_fixed(&name) || find(&call, &name).await?.is_some() {
+    let stored = call.app.backend.keys().await?;
+    if call.app.keys.is_fixed(&name) || stored.iter().any(|key| key.name == name) {
         let detail = format!("an API key named {name} exists already: choose another name");
         return Err(Error::with_detail(Code::Exists, detail));
+    }
+    let stored_prefixes: usize = stored.iter().map(|key| key.prefixes.len()).sum();
+    if request.prefixes.len() > limits::PREFIXES_MAX.saturating_sub(stored_prefixes) {
+        let limit = DeniedBy { limit: "prefixes", max: limits::PREFIXES_MAX as u64 };
+        return Err(call.service().refused(Refusal::Limit(limit), &caller));
     }
     let secret = secret()?;
     let record = record(&caller, request, &secret)?;
@@ -179,9 +192,7 @@ async fn governed(call: &Call, caller: &Identity) -> Result<KeyRecord, Error> {
 
 /// A key manages only keys that cover no more than itself, so that no operator can extend its own rights.
 fn governs(caller: &Identity, prefixes: &[Prefix]) -> Result<(), Forbidden> {
-    let own = &caller.prefixes;
-    let covered = |prefix: &Prefix| own.iter().any(|own| own.covers(prefix.as_str()));
-    if own.is_empty() || !prefixes.is_empty() && prefixes.iter().all(covered) {
+    if caller.prefixes.includes(prefixes) {
         return Ok(());
     }
     Err(Forbidden { needs: Needs::Prefix })

@@ -62,7 +62,7 @@ pub(super) async fn info(call: Call) -> Result<Response, Error> {
         key: InfoKey {
             name: caller.name.clone(),
             roles: caller.roles.iter().copied().map(RoleName::from).collect(),
-            prefixes: caller.prefixes.clone(),
+            prefixes: caller.prefixes.to_vec(),
         },
         name: settings.name.clone(),
         version: env!("CARGO_PKG_VERSION").to_owned(),

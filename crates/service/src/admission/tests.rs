@@ -51,7 +51,7 @@ fn key(name: &str) -> Identity {
     Identity {
         name: KeyName::new(name).unwrap(),
         roles: vec![Role::Write],
-        prefixes: Vec::new(),
+        prefixes: tenure_core::Prefixes::default(),
         ttl_max: None,
         quota: None,
         sha256: None,

@@ -10,9 +10,9 @@ use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
     Agreement, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
     HolderWait, KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit,
-    Receipt, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
-    SessionHandle, SessionId, SessionReceiver, SessionView, Statement, Stats, SubmitError,
-    TableName, TableView, TablesView, Time, Token, Unready, Usage, WallTime,
+    Recall, Receipt, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
+    SessionFilter, SessionHandle, SessionId, SessionReceiver, SessionView, Statement, Stats,
+    SubmitError, TableName, TableView, TablesView, Time, Token, Unready, Usage, WallTime,
 };
 use tenure_log::Log;
 
@@ -52,19 +52,28 @@ impl Backend for Log {
         Box::pin(self.read(|machine| machine.lock(name)))
     }
 
+    fn recall_of<'a>(&'a self, name: &'a LockName, token: Token) -> BoxFuture<'a, Option<Recall>> {
+        Box::pin(
+            async move { self.read(|machine| machine.recall_of_token(name, token)).await.ok()? },
+        )
+    }
+
     fn locks<'a>(
         &'a self,
         page: &'a Page<'a>,
         prefixes: &'a [String],
     ) -> BackendFuture<'a, Vec<LockView>> {
         Box::pin(async move {
-            let pages = self.read(|machine| {
-                prefixes
-                    .iter()
-                    .map(|prefix| machine.locks(&Page { prefix, ..page.clone() }))
-                    .collect()
-            });
-            Ok(page::merged(page, pages.await?))
+            let Some((prefix, others)) = prefixes.split_first() else { return Ok(Vec::new()) };
+            let first = self.read(|machine| machine.locks(&Page { prefix, ..page.clone() }));
+            let mut pages = vec![first.await?];
+            for prefix in others {
+                // Writes wait during a read, so each prefix has its own.
+                tokio::task::yield_now().await;
+                let page = Page { prefix, ..page.clone() };
+                pages.push(self.read_local(|machine| machine.locks(&page))?);
+            }
+            Ok(page::merged(page, pages))
         })
     }
 
@@ -195,7 +204,7 @@ impl Backend for Log {
     }
 
     fn is_over(&self, id: SessionId) -> BackendFuture<'_, bool> {
-        Box::pin(self.read(move |machine| machine.session(id).is_none()))
+        Box::pin(self.read(move |machine| !machine.has_session(id)))
     }
 
     fn sessions(

@@ -61,7 +61,7 @@ impl IncidentRecorder {
         let identity = Identity {
             name: KeyName::new("server").expect("`server` is a key name"),
             roles: Vec::new(),
-            prefixes: Vec::new(),
+            prefixes: tenure_core::Prefixes::default(),
             ttl_max: None,
             quota: None,
             sha256: None,

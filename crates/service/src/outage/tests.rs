@@ -86,7 +86,7 @@ fn key() -> Identity {
     Identity {
         name: KeyName::new("k").unwrap(),
         roles: vec![Role::Operator],
-        prefixes: Vec::new(),
+        prefixes: tenure_core::Prefixes::default(),
         ttl_max: None,
         quota: None,
         sha256: None,
@@ -181,7 +181,7 @@ async fn streams_outlast_an_outage_of_the_database() {
 #[tokio::test(start_paused = true)]
 async fn named_release_of_a_key_with_prefixes_does_not_search_for_its_lease() {
     let [server, _] = Server::pair().await;
-    let key = Identity { prefixes: vec![Prefix::new("a").unwrap()], ..key() };
+    let key = Identity { prefixes: Prefix::new("a").into_iter().collect(), ..key() };
     let (name, lease) = (LockName::new("a").ok(), Some(Lease::from_random([1; 32])));
     server.link.has_listed.store(false, Ordering::Relaxed);
     let release = ReleaseRequest { name, lease, ..ReleaseRequest::default() };

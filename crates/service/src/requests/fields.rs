@@ -97,23 +97,10 @@ pub(crate) fn page_limit(given: Option<usize>) -> Result<usize, Error> {
 
 /// The prefixes to list for a request for `requested`: the part of it that the key covers.
 pub fn visible_prefixes(identity: &Identity, requested: &str) -> Result<Vec<String>, Error> {
-    if identity.prefixes.is_empty() {
-        return Ok(vec![requested.to_owned()]);
-    }
-    let common = identity.prefixes.iter().filter_map(|own| {
-        let own = own.as_str();
-        if requested.starts_with(own) {
-            return Some(requested);
-        }
-        own.starts_with(requested).then_some(own)
-    });
-    let mut common: Vec<String> = common.map(str::to_owned).collect();
+    let common = identity.prefixes.within(requested);
     if common.is_empty() {
         return Err(Error::outside_prefixes(identity));
     }
-    common.sort();
-    // A prefix that begins with another one is covered by it.
-    common.dedup_by(|longer, shorter| longer.starts_with(shorter.as_str()));
     Ok(common)
 }
 

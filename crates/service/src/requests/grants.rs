@@ -99,6 +99,7 @@ impl Service {
         Box::pin(async move {
             identity.must_cover_each(request.name.iter().chain(&request.names))?;
             if request.lease.is_none() && request.request_id.is_some() {
+                check_names(&request.names)?;
                 request.names.extend(request.name.take());
                 return self.cancel(identity, request).await;
             }
@@ -170,8 +171,13 @@ impl Service {
         lock: Option<LockName>,
         target: Target,
     ) -> Result<tenure_core::Released, Error> {
-        let release = Command::Release(Box::new(release(identity, request, lock, target)));
-        let submitted = self.execute(release).await;
+        let mut release = release(identity, request, lock, target);
+        release.names.sort_unstable();
+        release.names.dedup();
+        if matches!(release.target, Target::Lease(_)) {
+            check_names(&release.names)?;
+        }
+        let submitted = self.execute(Command::Release(Box::new(release))).await;
         let reply = submitted.map_err(|error| error.with_request_id(request.request_id.clone()))?;
         self.released(identity, reply.answer)
     }
@@ -343,6 +349,7 @@ impl Service {
         request: HandOverRequest,
     ) -> BoxFuture<'a, Result<Grant, Error>> {
         Box::pin(async move {
+            self.must_cover_leases(identity, Some(&lock), &[request.lease]).await?;
             let id = request.request_id;
             let hand_over = HandOver {
                 caller: identity.caller(),
@@ -422,6 +429,15 @@ fn release(
 ) -> Release {
     let (names, request) = (request.names.clone(), request.request_id.clone());
     Release { caller: identity.caller(), name, target, names, request, receipt: None }
+}
+
+/// An error for more names than a request can have had.
+fn check_names(names: &[LockName]) -> Result<(), Error> {
+    if names.len() > limits::LOCKS_IN_REQUEST_MAX {
+        let detail = format!("`names` must have at most {} locks", limits::LOCKS_IN_REQUEST_MAX);
+        return Err(Error::field("names", BadReason::Range, detail));
+    }
+    Ok(())
 }
 
 /// A lease or a session, not both.

@@ -188,9 +188,7 @@ impl dyn Backend {
     /// The recall as it is now: its time limit counts from now, not from when it was requested.
     async fn recalled(&self, change: &LockChange) -> Option<RecalledEvent> {
         let token = change.token?;
-        let lock = self.lock(&change.name).await.ok()?;
-        let held = lock.holders.into_iter().find(|held| held.holder.token == token)?;
-        let recall = held.recall?;
+        let recall = self.recall_of(&change.name, token).await?;
         Some(RecalledGrant { name: change.name.clone(), token, recall }.into())
     }
 }

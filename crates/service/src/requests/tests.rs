@@ -23,7 +23,7 @@ pub(super) fn operator() -> Identity {
     Identity {
         name: KeyName::new("ops").expect("it is a key's name"),
         roles: vec![Role::Operator],
-        prefixes: Vec::new(),
+        prefixes: tenure_core::Prefixes::default(),
         ttl_max: None,
         quota: None,
         sha256: None,
@@ -81,6 +81,73 @@ async fn each_lost_lease_of_a_list_has_its_reason_and_its_operator() {
     assert_eq!((results[0].code, results[0].reason.as_deref()), (Some(Code::Lost), Some("broken")));
     assert_eq!((&results[0].by, &results[0].why), (&Some(ops.name.clone()), &Some(reason)));
     assert_eq!((results[1].code, results[1].released), (None, Some(true)));
+}
+
+#[tokio::test]
+async fn release_names_no_more_locks_than_a_request_can_have() {
+    let service = service().await;
+    let ops = operator();
+    let lease = service.acquire(&ops, acquire("a")).await.unwrap().lease;
+    let names: Vec<LockName> = (0..257).filter_map(|at| acquire(&at.to_string()).name).collect();
+    let request_id = tenure_core::RequestId::new("request-1").ok();
+    for lease in [lease, None] {
+        let request = ReleaseRequest {
+            lease,
+            names: names.clone(),
+            request_id: request_id.clone(),
+            ..ReleaseRequest::default()
+        };
+        assert_eq!(wrong_field(service.release(&ops, request).await), "names");
+    }
+    let names = vec![LockName::new("a").unwrap(); 257];
+    let repeated = ReleaseRequest { lease, names, ..ReleaseRequest::default() };
+    assert!(service.release(&ops, repeated).await.unwrap().released);
+}
+
+/// Gives each of these locks so many shared holders.
+async fn share(service: &Service, names: &[LockName], holders: usize) {
+    let wanted = |name| Wanted { name, mode: Some(Mode::Shared), permits: None, weight: None };
+    let locks = Some(names.iter().cloned().map(wanted).collect());
+    let request = AcquireRequest { locks, ..AcquireRequest::default() };
+    for _ in 0..holders {
+        service.acquire(&operator(), request.clone()).await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn pages_and_scans_end_early_at_many_holders() {
+    let service = service().await;
+    let ops = operator();
+    let names: Vec<LockName> =
+        (0..201).filter_map(|at| acquire(&format!("a{at:03}")).name).collect();
+    share(&service, &names, 50).await;
+    service.acquire(&ops, acquire("b")).await.unwrap();
+    let prefixes = ["a", "b"].into_iter().map(|it| tenure_core::Prefix::new(it).unwrap()).collect();
+    let limit = Some(1_000);
+    for key in [&ops, &Identity { prefixes, ..operator() }] {
+        let page = |after| service.locks(key, LocksQuery { limit, after, ..LocksQuery::default() });
+        let first = page(None).await.unwrap();
+        assert_eq!((first.locks.len(), first.next.as_ref()), (200, Some(&names[199])));
+        let rest = page(first.next).await.unwrap();
+        assert_eq!((rest.locks.len(), rest.next), (2, None));
+        let query = tenure_api::FoldersQuery { limit, ..Default::default() };
+        let folders = service.folders(key, query).await.unwrap();
+        assert_eq!((folders.entries.len(), folders.next.as_ref()), (200, Some(&names[199])));
+    }
+    let part = service.backend().scan_part("", "", None).unwrap();
+    assert_eq!((part.found.len(), part.next.as_ref()), (40, Some(&names[39])));
+}
+
+#[tokio::test]
+async fn recall_is_found_for_a_holder_that_no_view_shows() {
+    let service = service().await;
+    let name = LockName::new("a").unwrap();
+    share(&service, std::slice::from_ref(&name), 1_001).await;
+    let token = service.backend().lock(&name).await.unwrap().latest_token.unwrap();
+    let reason = Reason::new("r").unwrap();
+    let recall = tenure_api::RecallRequest { within: Seconds::from_secs(60), reason, token: None };
+    service.recall(&operator(), name.clone(), recall).await.unwrap();
+    assert!(service.backend().recall_of(&name, token).await.is_some());
 }
 
 #[tokio::test]

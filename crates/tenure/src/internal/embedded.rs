@@ -34,7 +34,7 @@ impl Embedded {
         let identity = Identity {
             name: KeyName::new(LOCAL_KEY).expect("`local` is a key name"),
             roles: vec![Role::Read, Role::Lock, Role::Write, Role::Operator],
-            prefixes: Vec::new(),
+            prefixes: tenure_core::Prefixes::default(),
             ttl_max: None,
             quota: None,
             sha256: None,

@@ -274,7 +274,7 @@ fn identity() -> Identity {
     Identity {
         name: caller().key,
         roles: vec![Role::Lock],
-        prefixes: Vec::new(),
+        prefixes: tenure_core::Prefixes::default(),
         ttl_max: None,
         quota: None,
         sha256: None,

@@ -4,6 +4,7 @@ use axum::body::Body;
 use http::{Method, Request};
 use serde_json::{Value, json};
 
+use super::tables::over_a_database;
 use super::{Api, KEY, request};
 
 #[tokio::test]
@@ -296,3 +297,33 @@ async fn global_operations_need_a_key_without_prefixes() {
     }
     assert_eq!(api.get("/readyz").await.status, 200, "nothing is drained");
 }
+
+#[tokio::test]
+async fn new_keys_have_limited_prefixes() {
+    let api = Api::start().await;
+    let make = async |name: usize, count: usize| {
+        let prefixes = Vec::from_iter((0..count).map(|number| format!("{number}/")));
+        let key = json!({"name": name.to_string(), "roles": ["lock"], "prefixes": prefixes});
+        api.post("/v1/keys", key).await
+    };
+    let refused = make(0, 1_001).await;
+    assert_eq!((refused.status, &refused.json["field"]), (400, &json!("prefixes")));
+    for name in 0..100 {
+        assert_eq!(make(name, 1_000).await.status, 201);
+    }
+    assert_eq!(make(100, 1).await.json["limit"], "prefixes");
+    assert_eq!(make(100, 0).await.status, 201);
+}
+
+async fn a_hand_over_needs_all_locks_of_the_lease(api: Api) {
+    let locks = json!([{"name": "a/db"}, {"name": "b/db"}]);
+    let grant = api.post("/v1/acquire", json!({"locks": locks, "ttl": 60})).await;
+    let lease = json!({"lease": grant.json["lease"]});
+    let narrow = api.key("narrow", &["lock"], &["a/"]).await;
+    let refused = api.post_as(&narrow, "/v1/locks/a/db/hand_over", lease.clone()).await;
+    assert_eq!(refused.code(), (403, "forbidden"));
+    let wide = api.key("wide", &["lock"], &["b/", "a/"]).await;
+    assert_eq!(api.post_as(&wide, "/v1/locks/a/db/hand_over", lease).await.status, 200);
+}
+
+everywhere!(a_hand_over_needs_all_locks_of_the_lease);
