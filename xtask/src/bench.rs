@@ -39,6 +39,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
             (&[], &[Tool::Program("perf", "linux-perf")])
         }
         Some("--idle" | "--pool") => (&["postgres"], &[]),
+        Some("--teams") => (&["postgres", "mysql"], &[]),
         Some(other) => return Err(format!("unknown benchmark `{other}`")),
     };
     tools::provide(tools)?;

@@ -23,5 +23,6 @@ pub mod pool;
 pub mod restarts;
 mod servers;
 mod setting;
+pub mod teams;
 pub mod used_names;
 pub mod versus;
