@@ -13,7 +13,7 @@ use crate::server::{Process, Server, run};
 const PIPELINE_KEY: &str = "ci.key";
 
 /// The blocks of the page for CI. A new block does not fit in until it gets a test.
-fn ci_recipes() -> [String; 13] {
+fn ci_recipes() -> [String; 16] {
     let blocks = examples::of_page("use/deploy-lock.md").into_iter().map(|block| block.text);
     Vec::from_iter(blocks).try_into().unwrap()
 }
@@ -133,8 +133,10 @@ fn repeated_freeze_or_pause_is_extended_and_can_be_ended() {
 
 #[test]
 fn pipelines_keep_their_own_environments() {
-    let [test, step, end] =
-        ["lock --any", "acquire --any", "release \"$TENURE_LOCK"].map(ci_recipe);
+    let [test, begin, work, end] =
+        ["lock --any", "acquire --any", "renew \"$TENURE_LOCK", "release \"$TENURE_LOCK"]
+            .map(ci_recipe);
+    let step = begin + &work;
     let server = server_for_pipelines();
     let [runners @ .., late] = ["1", "2", "3", "late"].map(|name| Machine::new(&server, name));
     for (number, runner) in (1..).zip(&runners) {
@@ -145,7 +147,25 @@ fn pipelines_keep_their_own_environments() {
     late.assert_gives_up(&step);
     late.run_twice(&end);
     runners[1].run_twice(&end);
+    assert_ne!(run(&mut runners[1].shell(&work)).code, 0, "it has no environment");
     assert_eq!(late.run_twice(&step), "running staging/2");
+}
+
+#[test]
+fn broken_environment_is_out_of_service_until_its_repair() {
+    let [job, repaired] = ["./check-environment.sh", "repaired"].map(ci_recipe);
+    let job = job.replace("./check-environment.sh", "[ ! -e \"$TENURE_LOCK\" ]");
+    let server = Server::start();
+    let runner = Machine::new(&server, "runner");
+    let output = || run(&mut runner.shell(&job)).stdout;
+    runner.run("mkdir -p staging/1");
+    assert_eq!(run(&mut runner.shell(&job)).code, 1);
+    assert!(server.json(&["why", "staging/1"])["holders"][0]["expires_in"].as_f64() > Some(3600.0));
+    assert!(output().starts_with("running staging/2"));
+    assert_eq!(holders(&server, "staging/2"), 0);
+    runner.run("rmdir staging/1");
+    runner.run(&repaired);
+    assert!(output().starts_with("running staging/1"));
 }
 
 #[test]
