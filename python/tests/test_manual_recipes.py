@@ -30,7 +30,7 @@ def copy_recipes(project: Project, *names: str) -> None:
 
 
 def test_page_has_no_code_without_a_test() -> None:
-    assert set(recipes()) == {"views.py", "tasks.py", "main.py", "test_billing.py", "test_database.py"}
+    assert set(recipes()) == {"views.py", "tasks.py", "main.py", "test_billing.py", "test_database.py", "conftest.py"}
 
 
 def serve_django(project: Project) -> Site:
@@ -222,3 +222,14 @@ def test_fixture_of_pytest_asyncio_works(project: Project, locks: tenure.Tenure)
     copy_recipes(project, "test_database.py")
     assert "2 passed" in project.run("-m", "pytest")
     assert not locks.lock("db").locked()
+
+
+def test_parallel_workers_take_turns_with_the_databases(project: Project, locks: tenure.Tenure) -> None:
+    copy_recipes(project, "conftest.py")
+    project.write("test_shop.py", "import steps\ndef test_shop(database_name): steps.pause(name=database_name)")
+    project.start(sys.executable, "-m", "pytest", "--numprocesses=4", "--dist=each")
+    steps = {step.facts["name"]: step for step in [project.steps.next() for _ in range(3)]}
+    assert set(steps) == {"test_1", "test_2", "test_3"}
+    await_waiters(locks, "databases", 1)
+    steps["test_2"].resume()
+    assert project.steps.next().facts["name"] == "test_2"
