@@ -48,10 +48,13 @@ pub struct JobPlan {
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct WaitForJobRequest {
-    /// A cron expression of five fields, or six with seconds first. Required.
+    /// A cron expression of five fields, or six with seconds first. Required without `every`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// Its zone. If absent: that of the job if it has this expression, or else `host_time_zone`, or else UTC.
+    /// In place of `schedule`: the time from the beginning of one scheduled run to the next.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub every: Option<Seconds>,
+    /// The zone of `schedule`. If absent: that of the job if it has this expression, or else `host_time_zone`, or else UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// The zone of the machine.
@@ -79,7 +82,7 @@ pub struct WaitForJobRequest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct JobDue {
-    /// Whether the client sends a start now, with `scheduler` and this `time_zone`.
+    /// Whether the client sends a start now, with `scheduler`, and for a `schedule` with this `time_zone`.
     pub due: bool,
     /// The `after` of the next wait. If the start gets no response, the client keeps the previous one.
     pub cursor: String,

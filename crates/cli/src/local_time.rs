@@ -71,7 +71,7 @@ pub(crate) fn format_in(time: SystemTime, zone: &TimeZone, form: &str) -> String
 }
 
 /// The zone in `TZ`; that of the system if `TZ` names none; otherwise UTC.
-fn local_zone() -> TimeZone {
+pub(crate) fn local_zone() -> TimeZone {
     let zone = TimeZone::try_system().or_else(|_| TimeZone::try_system_with_tz_env(None));
     zone.unwrap_or(TimeZone::UTC)
 }

@@ -178,6 +178,7 @@ impl<'a> Once<'a> {
     pub async fn poll_due(self, mut body: WaitForJobRequest) -> Result<JobDue, Error> {
         body.host = Some(self.host());
         (body.schedule, body.time_zone) = (self.body.schedule, self.body.time_zone);
+        body.every = self.body.every;
         (body.retries, body.overdue_after) = (self.body.retries, self.body.overdue_after);
         body.hold.get_or_insert(Seconds(HOLD_MAX));
         let answer =
@@ -189,7 +190,7 @@ impl<'a> Once<'a> {
     #[doc(hidden)]
     pub fn following(mut self, due: &JobDue) -> Self {
         self.body.scheduler = Some(true);
-        self.time_zone(&due.time_zone)
+        if self.body.every.is_some() { self } else { self.time_zone(&due.time_zone) }
     }
 
     fn host(&self) -> Note {

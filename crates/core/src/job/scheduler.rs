@@ -11,14 +11,13 @@ const SAME_HOST_RETRY_DELAY: Duration = Duration::from_secs(5);
 
 impl Job {
     /// When a scheduler sends its next start, unless the job changes. `asked_at` is the date of its previous answer.
-    /// `None` for a start without a calendar.
     pub fn next_start(
         &self,
         start: &Start,
         date: WallTime,
         asked_at: Option<WallTime>,
     ) -> Option<WallTime> {
-        let period = start.period?;
+        let Some(period) = start.period else { return self.next_start_of_interval(start, date) };
         // Each scheduler starts at each time, so that the answer tells it why it does not run.
         if date < period.scheduled_at || asked_at.is_some_and(|at| at < period.scheduled_at) {
             return Some(period.scheduled_at);
@@ -27,6 +26,21 @@ impl Job {
         let due = match self.kind_of(&Attempt::new(start, date, Time::ZERO)?) {
             Some(_) if self.is_rerun_allowed() => Some(date),
             Some(RunKind::Scheduled) => self.expects(start, &period).then_some(date),
+            Some(RunKind::Retry) => self.retry_date(start, &period),
+            Some(RunKind::Rerun) | None => None,
+        };
+        Some(due.map_or(period.next_at, |due| due.min(period.next_at)))
+    }
+
+    /// The rules allow a start after 90 % of the interval, but a scheduler waits for all of it.
+    fn next_start_of_interval(&self, start: &Start, date: WallTime) -> Option<WallTime> {
+        let Some(last) = self.progress.used[0] else { return Some(date) };
+        let period = last.period;
+        // Without machine time, only the date ends a period.
+        let due = match self.kind_of(&Attempt::new(start, date, Time::ZERO)?) {
+            Some(_) if self.is_rerun_allowed() => Some(date),
+            // The clock was set back, or another schedule has run.
+            Some(RunKind::Scheduled) => (date < period.ends).then_some(date),
             Some(RunKind::Retry) => self.retry_date(start, &period),
             Some(RunKind::Rerun) | None => None,
         };
@@ -48,7 +62,8 @@ impl Job {
     }
 
     fn retry_date(&self, start: &Start, period: &Period) -> Option<WallTime> {
-        let run = self.runs.first().filter(|run| run.scheduled_at == Some(period.scheduled_at))?;
+        let scheduled_at = start.period.map(|period| period.scheduled_at);
+        let run = self.runs.first().filter(|run| run.scheduled_at == scheduled_at)?;
         let (_, duration) = run.end?;
         let on_same_host = run.started_at.after(duration).after(SAME_HOST_RETRY_DELAY);
         Some(if run.host == start.host { on_same_host } else { period.scheduled_at })

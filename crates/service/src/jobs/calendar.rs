@@ -9,7 +9,7 @@ use tenure_api::BadReason;
 use tenure_core::job::{Period, Schedule};
 use tenure_core::{Note, WallTime};
 
-use super::dialect;
+use super::{dialect, messages};
 use crate::Error;
 
 /// Longest time by which a period begins before its scheduled time.
@@ -57,9 +57,10 @@ impl Calendar {
         &self.zone
     }
 
-    /// Says so if a common scheduler reads the expression in another way.
+    /// Says so if a step is no interval, or if a common scheduler reads the expression in another way.
     pub fn warning(&self) -> Option<String> {
-        dialect::warning(self.expression.as_str())
+        let expression = self.expression.as_str();
+        messages::joined([dialect::step_warning(expression), dialect::warning(expression)])
     }
 
     /// The scheduled times after a date.

@@ -14,6 +14,15 @@ const FIELDS: [(&str, &str); 6] = [
     ("minute", "0 to 59"),
     ("second", "0 to 59"),
 ];
+/// For each of the [`FIELDS`], the number of its values, and the unit of a duration if there is one.
+const STEPS: [(u32, Option<char>); 6] = [
+    (7, Some('d')),
+    (12, None),
+    (31, Some('d')),
+    (24, Some('h')),
+    (60, Some('m')),
+    (60, Some('s')),
+];
 
 /// Takes an expression in lower case, with single spaces. The error says what is wrong with it.
 pub(super) fn parse(expression: &str) -> Result<Cron, String> {
@@ -61,6 +70,19 @@ pub(super) fn warning(expression: &str) -> Option<String> {
         return None;
     };
     Some(format!("the schedule '{expression}' {meaning}"))
+}
+
+/// A step begins anew with each cycle of its field, so `*/90` in the minutes means every hour.
+pub(super) fn step_warning(expression: &str) -> Option<String> {
+    let mut fields = expression.rsplit(' ').zip(FIELDS).zip(STEPS);
+    fields.find_map(|((field, (name, _)), (values, unit))| {
+        let mut steps = field.split(',').filter_map(|part| part.split_once('/')?.1.parse().ok());
+        let step: u32 = steps.find(|step| *step > values)?;
+        let example = unit.map_or(format!("{}d", u64::from(step) * 30), |unit| format!("{step}{unit}"));
+        Some(format!(
+            "the schedule '{expression}' has the step {step}, but the {name} has only {values} values, so only the first one matches; for an interval, use `every` {example}"
+        ))
+    })
 }
 
 /// In cron, `*/2` does not make the two fields alternatives.

@@ -1,6 +1,6 @@
 //! The wait of a scheduler: from its request and the stored job to what it is told.
 
-use tenure_api::{BadReason, JobDue, StartJobRequest, WaitForJobRequest};
+use tenure_api::{BadReason, JobDue, Seconds, StartJobRequest, Timestamp, WaitForJobRequest};
 use tenure_core::job::{Job, JobAction, Schedule, Start, Warning};
 use tenure_core::{LockName, WallTime, limits};
 
@@ -25,8 +25,14 @@ pub(crate) fn outlook(
     now: WallTime,
 ) -> Result<Outlook, Error> {
     let asked_at = request.after.as_deref().map(read_cursor).transpose()?;
+    if let Some(every) = request.every {
+        return outlook_of_interval(request, every, job, asked_at, now);
+    }
     let (calendar, zone_warning) = calendar(name, request, job)?;
-    let start = start::read_start(&start_request(request, &calendar), limits::TTL_MAX, now)?;
+    let mut start = start_request(request);
+    start.schedule = Some(calendar.expression.to_string());
+    start.time_zone = Some(calendar.time_zone.to_string());
+    let start = start::read_start(&start, limits::TTL_MAX, now)?;
     let due_at = job
         .and_then(|job| job.next_start(&start, now, asked_at))
         .or_else(|| calendar.times_after(asked_at.unwrap_or(now)).next())
@@ -51,6 +57,25 @@ pub(crate) fn outlook(
     Ok(Outlook { response, due_at, declaration: declares.then_some(declaration) })
 }
 
+/// The first wait is always due: its start stores the schedule, and runs or is skipped as that of `once`.
+fn outlook_of_interval(
+    request: &WaitForJobRequest,
+    every: Seconds,
+    job: Option<&Job>,
+    asked_at: Option<WallTime>,
+    now: WallTime,
+) -> Result<Outlook, Error> {
+    let start = start::read_start(&start_request(request), limits::TTL_MAX, now)?;
+    let due_at = job.and_then(|job| job.next_start(&start, now, asked_at)).unwrap_or(now).max(now);
+    let times = std::iter::successors(Some(due_at), |time| Some(time.after(every.get())));
+    let mut response = JobDue::default();
+    response.due = due_at == now || asked_at.is_none();
+    response.cursor = now.0.to_string();
+    response.time_zone = "UTC".to_owned();
+    response.next = times.take(start::PLANNED_TIMES).map(Timestamp).collect();
+    Ok(Outlook { response, due_at, declaration: None })
+}
+
 /// Machines in several zones that give none all take that of the job. Otherwise it would run once for each zone.
 fn calendar(
     name: &LockName,
@@ -72,10 +97,11 @@ fn calendar(
 }
 
 /// The start that the client sends when it is due.
-fn start_request(request: &WaitForJobRequest, calendar: &Calendar) -> StartJobRequest {
+fn start_request(request: &WaitForJobRequest) -> StartJobRequest {
     let mut start = StartJobRequest::default();
-    start.schedule = Some(calendar.expression.to_string());
-    start.time_zone = Some(calendar.time_zone.to_string());
+    start.every = request.every;
+    start.schedule.clone_from(&request.schedule);
+    start.time_zone.clone_from(&request.time_zone);
     start.host.clone_from(&request.host);
     (start.retries, start.overdue_after) = (request.retries, request.overdue_after);
     start.scheduler = Some(true);

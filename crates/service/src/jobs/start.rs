@@ -18,7 +18,7 @@ use crate::{Error, duration_within};
 const RUN_TTL_MIN: Duration = Duration::from_secs(15);
 const RUN_TTL_MAX: Duration = Duration::from_secs(600);
 /// Scheduled times in a plan.
-const PLANNED_TIMES: usize = 3;
+pub(super) const PLANNED_TIMES: usize = 3;
 const MILLISECOND: Duration = Duration::from_millis(1);
 
 pub(crate) fn plan(

@@ -1,8 +1,9 @@
-//! What `tenure schedule` prints. All times are in the zone of the job.
+//! What `tenure schedule` prints. All times are in the zone of the job, or with an interval in that of this machine.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, SystemTime};
 
+use jiff::tz::TimeZone;
 use tenure::{Grant, RunOutcome};
 use tenure_api::{JobDue, RunKindName, Timestamp};
 use tenure_core::{LockName, WallTime};
@@ -19,29 +20,48 @@ const REPORTED_OUTAGE_MIN: Duration = Duration::from_secs(2);
 const REMINDER_INTERVAL_MIN: Duration = Duration::from_secs(10);
 const REMINDER_INTERVAL_MAX: Duration = Duration::from_secs(600);
 
+/// When a job runs.
+pub(super) enum Times {
+    Calendar(Box<Calendar>),
+    Interval(Duration),
+}
+
+impl Times {
+    pub(super) fn zone(&self) -> TimeZone {
+        match self {
+            Times::Calendar(calendar) => calendar.zone().clone(),
+            Times::Interval(_) => local_time::local_zone(),
+        }
+    }
+}
+
 /// The lines of one job.
 pub(super) struct Journal<'a> {
     name: &'a LockName,
-    calendar: RefCell<Calendar>,
+    times: RefCell<Times>,
     is_quiet: bool,
     is_in_outage: Cell<bool>,
     has_had_contact: Cell<bool>,
 }
 
 impl<'a> Journal<'a> {
-    pub(super) fn new(name: &'a LockName, calendar: Calendar, is_quiet: bool) -> Self {
+    pub(super) fn new(name: &'a LockName, times: Times, is_quiet: bool) -> Self {
         let (is_in_outage, has_had_contact) = Default::default();
-        Journal { name, calendar: RefCell::new(calendar), is_quiet, is_in_outage, has_had_contact }
+        Journal { name, times: RefCell::new(times), is_quiet, is_in_outage, has_had_contact }
     }
 
     /// Prints the zone that the server has chosen, and uses it from now on.
     pub(super) fn report_schedule(&self, expression: &str, due: &JobDue) {
         self.has_had_contact.set(true);
         if let Ok(calendar) = Calendar::new(expression, &due.time_zone) {
-            self.calendar.replace(calendar);
+            self.times.replace(Times::Calendar(Box::new(calendar)));
         }
         let next = Vec::from_iter(due.next.iter().map(|time| self.format((*time).into())));
-        self.inform(&format!("{}: '{expression}' in time zone {}", self.name, due.time_zone));
+        let schedule = match &*self.times.borrow() {
+            Times::Calendar(_) => format!("'{expression}' in time zone {}", due.time_zone),
+            Times::Interval(every) => format!("every {}", output::format_duration(*every)),
+        };
+        self.inform(&format!("{}: {schedule}", self.name));
         self.inform(&format!("{}: next {}", self.name, next.join(", ")));
     }
 
@@ -68,7 +88,11 @@ impl<'a> Journal<'a> {
         };
         // The clock of this machine can be behind that of the server.
         let now = SystemTime::now().max(scheduled_at.unwrap_or(SystemTime::UNIX_EPOCH));
-        let next = self.calendar.borrow().times_after(WallTime::of(now)).next();
+        let next = match &*self.times.borrow() {
+            Times::Calendar(calendar) => calendar.times_after(WallTime::of(now)).next(),
+            // It depends on the last scheduled run, which another machine may have had.
+            Times::Interval(_) => None,
+        };
         let next = next.map(|time| format!("; next {}", self.format(Timestamp(time).into())));
         let took = output::format_duration(took);
         self.warn(&format!("{}: {ended} after {took}{}", self.name, next.unwrap_or_default()));
@@ -119,12 +143,12 @@ impl<'a> Journal<'a> {
     }
 
     pub(super) fn warn(&self, text: &str) {
-        let now = local_time::format_in(SystemTime::now(), self.calendar.borrow().zone(), "%F %T");
+        let now = local_time::format_in(SystemTime::now(), &self.times.borrow().zone(), "%F %T");
         output::print_message(&format!("{now} {}", output::clean(&reword(text))));
     }
 
     fn format(&self, time: SystemTime) -> String {
-        let text = local_time::format_in(time, self.calendar.borrow().zone(), "%a %F %T");
+        let text = local_time::format_in(time, &self.times.borrow().zone(), "%a %F %T");
         text.strip_suffix(":00").unwrap_or(&text).to_owned()
     }
 }

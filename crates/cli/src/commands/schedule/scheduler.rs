@@ -16,13 +16,14 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tenure::{Attempt, Code, ConnectError, Error, Grant, JobNotice, Once, RunOutcome, Tenure};
+use tenure::{
+    Attempt, Code, ConnectError, Error, Grant, JobNotice, Once, Refusal, RunOutcome, Tenure,
+};
 use tenure_api::{JobDue, JobStart, RunKindName, Seconds, WaitForJobRequest};
 use tenure_core::LockName;
-use tenure_service::Calendar;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::journal::{Journal, reword};
+use super::journal::{Journal, Times, reword};
 use crate::acquire;
 use crate::connection::{CLOSE_TIMEOUT, Connection};
 use crate::failure::{Exit, Failure};
@@ -41,6 +42,8 @@ const NEEDS_UPGRADE: &str = "this command needs format version 9 or later (upgra
 pub(super) struct Job {
     pub(super) name: LockName,
     pub(super) expression: String,
+    /// Present if the expression is a duration.
+    pub(super) every: Option<Duration>,
     pub(super) time_zone: Option<String>,
     pub(super) host_time_zone: Option<String>,
     pub(super) finish_run: bool,
@@ -68,12 +71,8 @@ struct Run {
 }
 
 /// Runs the job until a signal arrives, or the server rejects its settings.
-pub(super) async fn run(
-    job: &Job,
-    calendar: Calendar,
-    connection: &Connection,
-) -> Result<(), Failure> {
-    let journal = &Journal::new(&job.name, calendar, connection.out().quiet);
+pub(super) async fn run(job: &Job, times: Times, connection: &Connection) -> Result<(), Failure> {
+    let journal = &Journal::new(&job.name, times, connection.out().quiet);
     let scheduler = Scheduler { job, connection, journal, due: None, cursor: None, problem: None };
     let status = tokio::select! {
         status = scheduler.serve() => status?,
@@ -229,8 +228,11 @@ impl Scheduler<'_> {
     }
 
     fn request<'a>(&self, tenure: &'a Tenure) -> Once<'a> {
-        let once =
-            self.job.options.apply(tenure.scheduled(self.job.name.clone(), &self.job.expression));
+        let name = self.job.name.clone();
+        let once = self.job.options.apply(match self.job.every {
+            Some(every) => tenure.once(name, every),
+            None => tenure.scheduled(name, &self.job.expression),
+        });
         match &self.job.time_zone {
             Some(zone) => once.time_zone(zone),
             None => once,
@@ -268,7 +270,7 @@ fn retry_delay(error: &Error, has_worked: bool, is_outage: bool) -> Option<Durat
     let bounded = |delay: Duration| Some(delay.clamp(OUTAGE_RETRY_DELAY, REFUSAL_RETRY_DELAY));
     match error {
         Error::Refused(refusal) => match refusal.code {
-            Code::BadRequest => None,
+            Code::BadRequest if !lacks_intervals(refusal) => None,
             Code::Limit | Code::Bug if refusal.limit.as_deref() != Some("auth_failures") => {
                 bounded(refusal.retry_after.unwrap_or(REFUSAL_RETRY_DELAY))
             }
@@ -289,9 +291,16 @@ fn failure_of(error: Error) -> Failure {
         {
             Failure::usage(NEEDS_UPGRADE)
         }
+        Error::Refused(refusal) if lacks_intervals(refusal) => Failure::usage(
+            "the server is too old to schedule an interval (upgrade all servers; until then, use cron and tenure once --every)",
+        ),
         Error::NotSupported { .. } => Failure::usage(NEEDS_UPGRADE),
         _ => job_options::failure(error, reword),
     }
+}
+
+fn lacks_intervals(refusal: &Refusal) -> bool {
+    refusal.field.as_deref() == Some("every") && refusal.detail.contains("unknown field")
 }
 
 /// The exit status after a signal between runs.

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::process::Command;
+use std::time::{Duration, SystemTime};
 
 use nix::libc::{PR_SET_CHILD_SUBREAPER, SYS_prctl};
 use rustix::process::Signal;
+use tenure_api::Timestamp;
 
 use super::nights::Site;
 use super::{RARELY, job, runs};
@@ -95,6 +97,42 @@ fn pass_a_bad_night(mut site: Site) {
         runs(&site.servers[0]),
         ["scheduled failed", "retry lost", "retry finished", "rerun stopped"]
     );
+}
+
+#[test]
+fn interval_runs_at_once_is_retried_and_rerun_and_then_waits_for_all_of_it() {
+    let mut site = Site::new(vec![Server::start()]);
+    let server = &site.servers[0];
+    site.set_date("03-27T01:00");
+    let first = start(server, &["90m", "--retries", "1"], CONTROLLED);
+    let mut machines = vec![first];
+    next_run(&mut machines);
+    machines.push(start(server, &["--every", "90m", "--retries", "1"], CONTROLLED));
+    machines[1].wait_for_error("skipped here");
+    machines[0].write("3\n");
+    let finish = |machines: &mut [Process]| {
+        let (at, _) = next_run(machines);
+        machines[at].write("0\n");
+        machines[at].wait_for_error("finished after");
+    };
+    finish(&mut machines);
+    server.stdout_of(&["jobs", "rerun", "report", "--reason", "wrong data"]);
+    finish(&mut machines);
+    assert_eq!(runs(server), ["scheduled failed", "retry finished", "rerun finished"]);
+
+    // A few seconds before the end of the interval, when the rules of `once` already allow a run.
+    let started_at = |server: &Server, run: usize| -> SystemTime {
+        job(server)["runs"][run]["started_at"]
+            .as_str()
+            .unwrap()
+            .parse::<Timestamp>()
+            .unwrap()
+            .into()
+    };
+    let due_at = started_at(server, 2) + Duration::from_secs(90 * 60);
+    site.with_outage(|site| site.servers[0].set_date(due_at - Duration::from_secs(4)));
+    finish(&mut machines);
+    assert!(started_at(&site.servers[0], 0) >= due_at, "{}", job(&site.servers[0]));
 }
 
 #[test]
@@ -230,6 +268,11 @@ fn mistakes_end_a_scheduler_at_its_start() {
         (&["0 0 30 2 *"], "never comes"),
         (&["15", "2", "a.txt", "a.txt", "a.txt"], "in quotes"),
         (&["@daily", "./report"], "after --"),
+        (&["90m", "./report"], "after --"),
+        (&["0 12 * * *", "30 17 * * *"], "a job has one"),
+        (&["@daily", "--every", "1h"], "a job has one"),
+        (&["90m", "--time-zone", "UTC"], "no time zone"),
+        (&["0s"], "from 1s"),
         (&["@daily", "--time-zone", "Europe/Berln"], "--time-zone 'Europe/Berln'"),
         (&["@daily", "--ttl", "1ms"], "--ttl"),
         (&["@daily", "--hung-after", "0"], "--hung-after"),

@@ -133,3 +133,22 @@ fn error_names_the_invalid_field() {
         assert!(format!("{error:?}").contains(field), "{error:?}");
     }
 }
+
+#[test]
+fn step_beyond_its_field_points_to_an_interval() {
+    let warning = |expression| Calendar::new(expression, "UTC").unwrap().warning();
+    for (expression, interval) in [
+        ("*/90 * * * *", "90m"),
+        ("5,0-59/61 * * * *", "61m"),
+        ("*/90 * * * * *", "90s"),
+        ("0 */36 * * *", "36h"),
+        ("0 0 */45 * *", "45d"),
+        ("0 0 1 */18 *", "540d"),
+        ("0 0 * * */14", "14d"),
+    ] {
+        assert!(warning(expression).unwrap().ends_with(interval), "{expression}");
+    }
+    for plain in ["*/60 * * * *", "0 */24 * * *", "*/15 * * * *"] {
+        assert_eq!(warning(plain), None);
+    }
+}
