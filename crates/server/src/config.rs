@@ -5,6 +5,7 @@ mod error;
 mod file;
 mod overrides;
 mod resolve;
+mod restart;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -94,6 +94,12 @@ fn misplaced(text: &str, error: &toml::de::Error) -> Option<String> {
     };
     let sections: Vec<&str> = file::SECTIONS.into_iter().filter(has_key).collect();
     let line = text.get(..error.span()?.start)?.matches('\n').count() + 1;
+    let is_in_api_key = error.message().contains("`sha256`");
+    if is_in_api_key && ["key", "api_key", "secret", "token", "password"].contains(&key.as_str()) {
+        return Some(format!(
+            "line {line}: [[keys]] takes the hash of an API key in `sha256`, not `{key}`; `printf %s KEY | sha256sum` prints it"
+        ));
+    }
     let advice = format!("line {line}: `{key}` belongs below the line {}", sections.join(" or "));
     (!sections.is_empty()).then_some(advice)
 }

@@ -214,6 +214,7 @@ impl Service {
                         "cannot reload, so the previous settings stay in use: correct the error, and send SIGHUP"
                     );
                 }
+                self.warn_of_ignored_settings(&config);
                 tracing::info!(event = "reloaded");
             }
             Err(error) => {
@@ -224,6 +225,18 @@ impl Service {
                     "cannot reload, so the previous settings stay in use: correct the error, and send SIGHUP"
                 );
             }
+        }
+    }
+
+    fn warn_of_ignored_settings(&self, fresh: &Config) {
+        let settings = self.config.settings_needing_restart(fresh).join(", ");
+        // Without a file nothing can have changed, but a program may have adjusted what it has loaded.
+        if !settings.is_empty() && (self.config.file.is_some() || fresh.file.is_some()) {
+            tracing::warn!(
+                event = "restart_needed",
+                settings,
+                "a reload does not apply these settings: restart the server"
+            );
         }
     }
 }

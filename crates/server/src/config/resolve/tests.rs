@@ -69,6 +69,8 @@ fn a_misplaced_key_is_rejected_with_its_section() {
         ("data = \"/srv\"", "line 1: `data` belongs below the line [backend]"),
         ("[server]\ndata = \"/srv\"", "line 2: `data` belongs below the line [backend]"),
         ("[backend]\nlisten = []", "line 2: `listen` belongs below the line [server] or [redis]"),
+        ("[server]\nkey = \"a\"", "line 2: `key` belongs below the line [tls]"),
+        ("[[keys]]\nkey = \"a\"", "in `sha256`, not `key`; `printf %s KEY | sha256sum` prints it"),
         ("sessions = 1", "line 1: `sessions` belongs below the line [limits] or [[keys]]"),
     ] {
         assert!(complaint(text).ends_with(advice), "{}", complaint(text));

@@ -203,6 +203,27 @@ async fn sighup_reloads_the_keys_and_rejects_an_invalid_file() {
 }
 
 #[tokio::test]
+async fn sighup_names_the_settings_that_need_a_restart() {
+    let sha256 = "9334280a032a1029ecb9756fec6a57db7ed8aac9449a826f1ed5fa3ba03aebb5";
+    let server = spawn("", None).await;
+    let config = server.dir.path().join("tenure.toml");
+    let text = std::fs::read_to_string(&config).unwrap();
+    let key = format!("[[keys]]\nname = \"new\"\nsha256 = \"{sha256}\"\nroles = \"read\"");
+    let log = "[log]\nlevel = \"info\"\nslow = 7\naccess = true";
+    std::fs::write(&config, format!("{text}\n{key}\n{log}\n")).unwrap();
+    server.signal("HUP").await;
+    eventually("the new key is accepted", || async {
+        let client = Client::builder().no_proxy().build().unwrap();
+        let info = client.get(format!("{}/v1", server.url)).bearer_auth("a-key-of-sixteen");
+        info.send().await.unwrap().status() == StatusCode::OK
+    })
+    .await;
+    server.end_at_once().await;
+    let (_, stderr) = server.ended().await;
+    assert!(stderr.contains(r#""settings":"log.slow, log.access""#), "{stderr}");
+}
+
+#[tokio::test]
 async fn empty_prefix_gets_a_warning_at_the_start_and_at_a_reload() {
     let key = |name: &str, sha256: &str| {
         format!(
