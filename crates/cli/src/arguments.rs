@@ -9,6 +9,7 @@ use tenure_api::Seconds;
 use tenure_core::{LockName, Note, Permits, Prefix, Reason, Token, Weight};
 
 use crate::failure::Failure;
+use crate::output;
 
 /// Marks arguments that are names of locks, for which clap has no hint of its own. Completion scripts replace it.
 pub(crate) const LOCK_NAMES: ValueHint = ValueHint::Username;
@@ -78,8 +79,29 @@ impl Names {
                 "`{name}` is one name (give --any each member as an argument of its own, or use --name)"
             )));
         }
+        // Printed even with `--quiet`, because the command excludes no one that names the real locks.
+        if let Some(name) = self.names.iter().find(|name| is_unexpanded(name.as_str(), mode)) {
+            output::print_message(&output::clean(&format!(
+                "warning: `{name}` is one name, but looks like a list that the shell has not expanded (give each lock as an argument of its own, or use --name)"
+            )));
+        }
         Ok([self.names, self.named].concat())
     }
+}
+
+/// Whether a name looks like a list, or in a pool also like a pattern or a variable. `{user}` is common in names from Redis.
+fn is_unexpanded(name: &str, mode: Mode) -> bool {
+    let parts = |open: char, close: char| {
+        name.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
+    };
+    if !mode.any {
+        return parts('{', '}').any(|part| part.contains("..") || part.contains(','));
+    }
+    name.contains([' ', ',', ';', '|', '*', '?', '$', '`'])
+        || name.contains("..")
+        || name.ends_with('/')
+        || parts('{', '}').any(|part| part.starts_with(char::is_numeric) && part.contains('-'))
+        || parts('[', ']').any(|part| part.len() > 1)
 }
 
 /// The lock of a command.

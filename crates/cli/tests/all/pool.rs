@@ -110,3 +110,20 @@ fn list_or_pattern_in_one_word_is_refused() {
         server.stdout_of(&["lock", "--any", "--name", list, "--", "true"]);
     }
 }
+
+#[test]
+fn list_that_the_shell_has_not_expanded_gets_a_warning() {
+    let server = Server::start();
+    let warns = |names: &str| {
+        let done = run(&mut tenure(&server, &format!("lock {names} -- true")));
+        assert_eq!(done.code, 0, "{names}: {}", done.stderr);
+        done.stderr.contains("has not expanded")
+    };
+    for list in ["s/{1..3}", "s/{1-3}", "s/[1-3]", "s/?", "$POOL", "a;b", "a|b", "a b,c", "a s/*"] {
+        assert!(warns(&format!("--any {list}")), "{list}");
+    }
+    assert!(warns("s/{1..3}") && warns("s/{a,b}"));
+    for plain in ["--any --name s/{1..3}", "--any {user}:1 gpu[0]", "{user}:lock", "a,b"] {
+        assert!(!warns(plain), "{plain}");
+    }
+}
