@@ -1,6 +1,7 @@
 //! Acquires locks, and explains why they were not acquired.
 
 mod position;
+mod session_wait;
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -23,6 +24,8 @@ use position::report_wait;
 
 /// Longest default note.
 const NOTE_CHARS_MAX: usize = 200;
+/// A response with this many holders may lack further ones.
+const HOLDERS_LISTED_MAX: usize = 100;
 /// Pause before a request that the server has lost is sent in a new session.
 const NEW_SESSION_DELAY: Duration = Duration::from_secs(1);
 
@@ -196,9 +199,12 @@ pub(crate) async fn acquire_for_user(
     signals: &mut Signals,
     out: &Output,
 ) -> Result<ApiGrant, Failure> {
-    let send = async |wait| match options.mode.any {
-        true => tenure.raw().acquire_any(body(names, ttl, options), wait).await,
-        false => tenure.raw().acquire(body(names, ttl, options), wait).await,
+    let send = async |wait| {
+        let body = body(names, ttl, options);
+        if options.mode.any {
+            return tenure.raw().acquire_any(body, wait).await;
+        }
+        session_wait::acquire(tenure, names, body, request(tenure, names, options), wait).await
     };
     tokio::select! {
         acquired = wait_for(send, names, options, out) => acquired,
@@ -271,12 +277,30 @@ fn conflict_failure(names: &[LockName], held: &Held, options: &AcquireOptions) -
 
 /// Of a pool, only the holders of the first member are known.
 fn describe_holders(held: &Held, mode: Mode) -> String {
+    if let Some(waiter) = describe_blocking_waiter(held, mode) {
+        return format!("{waiter} waits ahead in the queue");
+    }
     let why = messages::describe_conflict(held);
     if mode.any && held.blocked_by.len() > 1 {
         format!("all are in use, for example {why}")
     } else {
         why
     }
+}
+
+/// The cause of a conflict if the holders would admit the request.
+fn describe_blocking_waiter(held: &Held, mode: Mode) -> Option<&'static str> {
+    if held.holders.is_empty() || held.queue_length == 0 || !held.opens_in.is_zero() {
+        return None;
+    }
+    let Some(permits) = mode.permits else {
+        let is_shared = held.holders.iter().all(|holder| holder.mode == Some(ModeName::Shared));
+        return (mode.shared && is_shared).then_some("an exclusive request");
+    };
+    let weights = held.holders.iter().map(|holder| holder.weight.unwrap_or(1));
+    let needed: u64 = weights.chain([mode.weight.map_or(1, Weight::get)]).map(u64::from).sum();
+    let has_room = needed <= u64::from(permits.get()) && held.holders.len() < HOLDERS_LISTED_MAX;
+    has_room.then_some("a request for more permits than are free")
 }
 
 fn describe_missing(names: &[LockName], mode: Mode) -> String {

@@ -42,7 +42,8 @@ impl LeaseArgument {
                 if known.is_none() && loss.reason == LossReason::Unknown =>
             {
                 let why = format!(
-                    "{name} is not held with this lease (it has ended, or belongs to another lock)"
+                    "{name} is not held with this lease (it has ended, belongs to another lock, or is from a server \
+                     with other data: check the URL)"
                 );
                 Failure::new(Exit::Lost, why)
             }

@@ -64,7 +64,7 @@ pub(crate) fn run(arguments: AcquireArgs, global: &Global) -> Result<(), Failure
         ..AcquireOptions::default()
     };
     let names = arguments.names.all(arguments.mode)?;
-    // A wait for a pool uses a session, and the API key may allow no longer TTL than that of the lock.
+    // A wait uses a session, and the API key may allow no longer TTL than that of the lock.
     let connection = Connection::new(global)?.session_ttl(arguments.ttl.min(SESSION_TTL_DEFAULT));
     connection.session_note(options.note.clone()).run(async |connection| {
         let (ttl, out) = (arguments.ttl, connection.out());

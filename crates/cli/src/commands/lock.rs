@@ -49,6 +49,9 @@ pub(crate) struct LockArgs {
     /// If this machine crashes, the server releases the lock after this long
     #[arg(long, value_name = "DUR", value_parser = arguments::duration, default_value = "15s", env = "TENURE_TTL", hide_env = true)]
     ttl: Duration,
+    /// Stop the command after this long, and release the lock
+    #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
+    at_most: Option<Duration>,
     /// Time between SIGTERM and SIGKILL [default: a quarter of --ttl, at most 5s]
     #[arg(long, value_name = "DUR", value_parser = arguments::duration, env = "TENURE_GRACE", hide_env = true, help_heading = "Advanced")]
     grace: Option<Duration>,
@@ -85,7 +88,7 @@ pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
         grace: arguments.grace.unwrap_or_else(|| supervised_command::default_grace(arguments.ttl)),
         kill: !arguments.no_kill,
         on_recall: arguments.on_recall,
-        at_most: None,
+        at_most: arguments.at_most,
     };
     if task.kill && task.grace > arguments.ttl / 2 {
         return Err(Failure::usage(

@@ -72,3 +72,5 @@ mod tls;
 mod torture;
 #[cfg(feature = "all-tests")]
 mod vet;
+#[cfg(feature = "all-tests")]
+mod waits;

@@ -1,0 +1,113 @@
+//! How `acquire` and `lock` wait, and for how long they hold.
+
+use std::process::Command;
+
+use rustix::process::Signal;
+use serde_json::Value;
+
+use crate::server::{Process, Server, run};
+
+fn tenure(server: &Server, line: &str) -> Command {
+    server.tenure(line.split(' '))
+}
+
+/// Lets `acquire` wait for the lock `a`. Returns its request as `why` shows it, and its grant.
+fn wait_for_a(server: &Server, command: &mut Command) -> (Value, Value) {
+    let lease = server.stdout_of(&["acquire", "a", "--ttl", "1h"]);
+    let waiter = Process::start(command);
+    server.await_waiters("a", 1);
+    let request = server.json(&["why", "a"])["queue"][0].take();
+    server.stdout_of(&["release", "--lease", lease.trim()]);
+    let done = waiter.end();
+    (request, serde_json::from_str(&done.stdout).unwrap_or_else(|_| panic!("{}", done.stderr)))
+}
+
+#[test]
+fn acquire_waits_in_a_session_and_then_has_its_own_ttl() {
+    for mut server in [Server::start(), Server::start_over("memory:")] {
+        server.url += "?prefix=team/";
+        for locks in ["a", "a --shared", "z a m"] {
+            let line = format!("--json acquire {locks} --ttl 1h --note ann");
+            let (request, grant) = wait_for_a(&server, &mut tenure(&server, &line));
+            assert!(request["session"].is_string(), "{request}");
+            let holder = &server.json(&["why", "a"])["holders"][0];
+            assert!(holder["session"].is_null() && holder["note"] == "ann", "{holder}");
+            assert!(holder["expires_in"].as_f64().unwrap() > 3000.0, "{holder}");
+            assert_eq!(holder["mode"] == "shared", locks.contains("shared"));
+            let own = grant["locks"].as_array().map_or(&grant, |locks| {
+                assert_eq!(Vec::from_iter(locks.iter().map(|it| &it["name"])), ["z", "a", "m"]);
+                &locks[1]
+            });
+            assert_eq!((&own["name"], &own["token"]), (&"a".into(), &holder["token"]));
+            server.stdout_of(&["release", "--lease", grant["lease"].as_str().unwrap()]);
+        }
+    }
+}
+
+#[test]
+fn frozen_acquire_loses_its_grant_with_its_session() {
+    let server = Server::start();
+    let lease = server.stdout_of(&["acquire", "a", "--ttl", "1h"]);
+    let waiter = Process::start(&mut tenure(&server, "acquire a --ttl 1h"));
+    server.await_waiters("a", 1);
+    waiter.signal(Signal::STOP);
+    server.stdout_of(&["release", "--lease", lease.trim()]);
+    let holder = &server.json(&["why", "a"])["holders"][0];
+    assert!(holder["expires_in"].as_f64().unwrap_or_default() <= 60.0, "{holder}");
+    waiter.signal(Signal::CONT);
+    assert_eq!(waiter.end().code, 0);
+}
+
+#[test]
+fn acquire_waits_without_a_session_if_it_is_nested_or_gets_none() {
+    let server = Server::start();
+    let key =
+        server.stdout_of(&["-q", "keys", "add", "ci", "--role", "lock", "--max-sessions", "1"]);
+    std::fs::write(server.file("ci.key"), key).unwrap();
+    let line = "--api-key-file ci.key lock outer -- sh -c";
+    let mut outer = Process::start(tenure(&server, line).arg("echo $TENURE_LEASE; read line"));
+    let mut nested = tenure(&server, "--json acquire a --ttl 1h");
+    nested.env("TENURE_LEASE", outer.line());
+    for mut command in [nested, tenure(&server, "--api-key-file ci.key --json acquire a --ttl 1h")]
+    {
+        let (request, grant) = wait_for_a(&server, &mut command);
+        assert!(request["session"].is_null(), "{request}");
+        server.stdout_of(&["release", "--lease", grant["lease"].as_str().unwrap()]);
+    }
+}
+
+#[test]
+fn lock_stops_the_command_after_at_most() {
+    let server = Server::start();
+    let done = run(&mut tenure(&server, "lock a --at-most 0.3 -- sleep 600"));
+    assert!(done.code == 143 && done.stderr.contains("--at-most"), "{}", done.stderr);
+    server.stdout_of(&["lock", "-n", "a", "--at-most", "1h", "--", "true"]);
+}
+
+#[test]
+fn conflict_names_the_waiter_if_the_holders_would_admit_the_request() {
+    let server = Server::start();
+    for (name, mode, larger, cause) in [
+        ("a", "-s", "-x", "an exclusive request waits"),
+        ("b", "--permits 2", "--permits 2 --weight 2", "a request for more permits"),
+    ] {
+        assert_eq!(run(&mut tenure(&server, &format!("acquire {name} {mode} --ttl 1h"))).code, 0);
+        let _waiter =
+            Process::start(&mut tenure(&server, &format!("lock {name} {larger} -- true")));
+        server.await_waiters(name, 1);
+        for (mode, cause) in [(mode, cause), (larger, "held by")] {
+            let done = run(&mut tenure(&server, &format!("lock -n {name} {mode} -- true")));
+            assert!(done.code == 1 && done.stderr.contains(cause), "{}", done.stderr);
+        }
+    }
+}
+
+#[test]
+fn release_at_a_server_with_other_data_names_that_cause() {
+    let lease = Server::start().stdout_of(&["acquire", "a"]);
+    let other = Server::start();
+    for line in ["release a --lease", "release --lease"] {
+        let done = run(tenure(&other, line).arg(lease.trim()));
+        assert!(done.code == 75 && done.stderr.contains("other data"), "{}", done.stderr);
+    }
+}
