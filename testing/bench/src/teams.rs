@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use tenure::{Grant, Tenure};
-use tenure_bench::spread::Spread;
 use tenure_bench::{BenchError, on_own_thread};
 use tenure_test_databases::loopback;
 
@@ -22,7 +21,7 @@ const HOLDER_TTL: Duration = Duration::from_secs(3);
 /// Between the server and a database that is far away.
 const SLOW_ROUND_TRIP: Duration = Duration::from_millis(50);
 
-/// Returns a table of medians in Markdown, for the built-in storage and each SQL database.
+/// Returns a table in Markdown, for the built-in storage and each SQL database.
 ///
 /// # Errors
 /// If a server does not start, or rejects a request while there is no trouble.
@@ -36,8 +35,14 @@ pub fn run(plan: &Match, urls: &[String]) -> Result<String, BenchError> {
                 }
             }
         }
-        let heading =
-            ["storage", "team A", "B's cycle, ms", "during the trouble", "ratio", "B's lost locks"];
+        let heading = [
+            "storage",
+            "team A",
+            "B's mean cycle, ms",
+            "during the trouble",
+            "ratio",
+            "B's lost locks",
+        ];
         Ok(table(&heading, 2, rows))
     })
 }
@@ -65,8 +70,11 @@ async fn measure(
         lost += holders.iter().filter(|grant| grant.stop_notice().is_some()).count();
         drop(running);
     }
-    let [usual_ms, troubled_ms] =
-        [usual, troubled].map(|times| Spread::of(times).summary().p50_us / 1e3);
+    // A median would hide a stall, during which few cycles end.
+    let mean_ms = |times: Vec<Duration>| {
+        times.iter().sum::<Duration>().as_secs_f64() * 1e3 / times.len() as f64
+    };
+    let [usual_ms, troubled_ms] = [usual, troubled].map(mean_ms);
     let driver = store.and_then(|url| url.split(':').next()).unwrap_or("built-in");
     let storage = match round_trip.as_millis() {
         0 => driver.to_owned(),
