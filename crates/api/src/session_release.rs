@@ -20,6 +20,10 @@ pub struct SessionReleaseRequest {
     /// 1 to 256 requests, each with `lease` or `request_id`, and without `session` and `leases`.
     #[schema(value_type = Vec<ReleaseRequest>, min_items = 1, max_items = 256)]
     pub requests: Vec<Box<serde_json::value::RawValue>>,
+    /// The cancelled requests have waited for members of a pool, and the client has got another member. Then they do not count as
+    /// given up.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
 }
 
 impl SessionReleaseRequest {
@@ -29,6 +33,7 @@ impl SessionReleaseRequest {
         SessionReleaseRequest {
             session: Some(session),
             requests: requests.iter().map(encode).collect(),
+            superseded: false,
         }
     }
 }

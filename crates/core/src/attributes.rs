@@ -38,6 +38,9 @@ sections! {
         /// In a database, the grant that the request [runs under](crate::Acquire::under). That grant is usually in another
         /// record, and may have ended. Records of every format version store this attribute.
         14 => outer_lease: Option<LeaseKey>,
+        /// Whether a [request for a pool](crate::PoolRequest) was cancelled because another member was granted. Only changes
+        /// have this attribute.
+        15 => is_superseded: bool,
     }
 }
 

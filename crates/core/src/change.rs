@@ -7,6 +7,7 @@ use crate::attributes::Attributes;
 use crate::claim::Claim;
 use crate::id::{Revision, SessionId, TicketId, Token};
 use crate::limits;
+use crate::pool::PoolRequest;
 use crate::purpose::RunEnd;
 use crate::row::{Row, RowName, RowValue};
 use crate::text::{KeyName, LockName, Note, Owner, Reason, Topic};
@@ -261,6 +262,18 @@ impl LockChange {
             }
             _ => None,
         }
+    }
+
+    /// Whether a client has left the queue without getting what it waited for. A call for a pool does that once at most.
+    pub fn is_given_up(&self) -> bool {
+        self.action == Action::Left
+            && !self.owner.as_ref().is_some_and(PoolRequest::is_uncounted)
+            && !self.attributes.as_deref().is_some_and(|it| it.is_superseded)
+    }
+
+    /// Whether it is the change of a request for a pool. Such a client can be granted several members, and keeps only one.
+    pub fn is_of_pool(&self) -> bool {
+        self.owner.as_ref().and_then(PoolRequest::of).is_some()
     }
 
     /// See [`Attributes::is_standby`].

@@ -157,6 +157,7 @@ impl Command {
             Command::Shorten(shorten) => Some(&shorten.attributes),
             Command::Amend(amend) => Some(&amend.attributes),
             Command::RenewByToken(renew) => Some(&renew.attributes),
+            Command::Cancel(cancel) => Some(&cancel.attributes),
             _ => None,
         }
     }
@@ -169,6 +170,7 @@ impl Command {
             Command::Shorten(shorten) => Some(&mut shorten.attributes),
             Command::Amend(amend) => Some(&mut amend.attributes),
             Command::RenewByToken(renew) => Some(&mut renew.attributes),
+            Command::Cancel(cancel) => Some(&mut cancel.attributes),
             _ => None,
         }
     }
@@ -317,6 +319,8 @@ pub struct Cancel {
     pub session: Option<SessionHandle>,
     /// The id of the request to cancel.
     pub request: RequestId,
+    /// They are added to the change of a request that leaves its queue, and are not stored.
+    pub attributes: Attributes,
 }
 
 /// The connection of a waiting request broke, or its response was sent without the grant.

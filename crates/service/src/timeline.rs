@@ -12,11 +12,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
-use tenure_api::{BadReason, Lane, Timeline, TimelineQuery};
+use tenure_api::{BadReason, Lane, Span, Timeline, TimelineQuery};
 use tenure_core::limits::PAGE_MAX;
 use tenure_core::{
-    Action, HistoryEntry, KeyName, LockChange, LockName, LockView, Note, Owner, Page, Search,
-    SessionId, Sort, WallTime, has_prefix_in,
+    Action, HistoryEntry, KeyName, LockChange, LockName, LockView, Note, Owner, Page, PoolRequest,
+    Search, SessionId, Sort, WallTime, has_prefix_in,
 };
 
 use crate::{Error, Identity, Service, duration_within, visible_prefixes};
@@ -102,7 +102,11 @@ impl Service {
             let names = chosen.iter().chain(waited.map(|lock| &lock.name)).collect();
             let mut lanes = BTreeMap::new();
             for (lock, read_at) in self.read_locks(names).await? {
-                span::waits(&lock, read_at).for_each(|wait| activity.add_span(&wait));
+                let is_counted =
+                    |wait: &Span| !wait.owner.as_ref().is_some_and(PoolRequest::is_uncounted);
+                span::waits(&lock, read_at)
+                    .filter(is_counted)
+                    .for_each(|it| activity.add_span(&it));
                 if chosen.contains(&lock.name) {
                     lanes.insert(lock.name.clone(), LaneBuilder::new(lock, read_at, range));
                 }

@@ -10,7 +10,7 @@ use tenure_api::{
     Code, HistoryView, Incident, IncidentsQuery, JobStateName, KindName, LockDetails, Timestamp,
     WaitChain, Waiter,
 };
-use tenure_core::{KeyName, LockName};
+use tenure_core::{KeyName, LockName, PoolRequest};
 
 use super::{incidents, jobs, who};
 use crate::arguments::{self, Global};
@@ -135,6 +135,7 @@ fn waiter(waiter: &Waiter, is_overdue: bool) -> Row {
     let expected = match waiter.expected_in {
         Some(left) => format_duration(left.get()).into(),
         None if waiter.standby => "standby".into(),
+        None if PoolRequest::of(&waiter.owner).is_some() => "in a pool".into(),
         None if is_overdue => Cell::new("overdue", Style::Alert),
         None => "?".into(),
     };

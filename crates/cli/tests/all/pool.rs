@@ -1,6 +1,7 @@
 //! `--any`: one member of a pool.
 
 mod crashes;
+mod views;
 
 use std::process::Command;
 

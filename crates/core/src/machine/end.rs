@@ -317,6 +317,8 @@ impl Machine {
         } else {
             usage.waiting += 1;
             self.index.waiting.insert(id);
+            self.index.uncounted_waiters += usize::from(ticket.is_uncounted());
+            self.index.nested_pool_waiters.extend(ticket.lease_above_pool().map(|it| (it, id)));
             if let Some(until) = ticket.wait_until() {
                 deadlines.add(until, Due::Wait(id));
             }
@@ -363,6 +365,10 @@ impl Machine {
         } else {
             usage.waiting -= 1;
             self.index.waiting.remove(&id);
+            self.index.uncounted_waiters -= usize::from(ticket.is_uncounted());
+            if let Some(lease) = ticket.lease_above_pool() {
+                self.index.nested_pool_waiters.remove(&(lease, id));
+            }
             if let Some(until) = ticket.wait_until() {
                 deadlines.remove(until, Due::Wait(id));
             }

@@ -25,7 +25,8 @@ impl Machine {
         let owned = ticket.persistent_owner().and_then(|owner| self.index.owners.get(&owner));
         let own = owned.into_iter().flat_map(|owned| owned.waiting.iter());
         let own = own.chain(self.upgrades_of(id)).map(|id| (id, WaitLink::Own));
-        let nested = self.waits_of_descendants(id).into_iter().map(|id| (id, WaitLink::Nested));
+        let nested = self.waits_of_descendants(id).into_iter().chain(self.pool_waits_under(id));
+        let nested = nested.map(|id| (id, WaitLink::Nested));
         let session = ticket.session().and_then(|id| self.state.sessions.get(&id));
         let others = session.into_iter().flat_map(|session| session.waiting.iter());
         let all = own.chain(nested).chain(others.map(|id| (id, WaitLink::Session)));
@@ -58,6 +59,8 @@ impl Machine {
                 let (is_held, mut waiters) = (lock.is_held(), lock.queue_length());
                 if waiters > 0 {
                     waiters -= self.summarize_queue(lock, self.purpose_of(lock)).0;
+                    let queue = lock.queue().take(limits::PAGE_MAX);
+                    waiters -= queue.filter(|id| self.ticket(*id).is_uncounted()).count();
                 }
                 FoundLock { name: name.clone(), is_held, waiters }
             })

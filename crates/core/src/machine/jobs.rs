@@ -230,8 +230,13 @@ impl Machine {
             }
             (None, Some(_)) => return Ok(false),
             (None, None) => {
-                let cancel =
-                    Cancel { caller, names: vec![name.clone()], session: Some(session), request };
+                let cancel = Cancel {
+                    caller,
+                    names: vec![name.clone()],
+                    session: Some(session),
+                    request,
+                    attributes: Default::default(),
+                };
                 return self.cancel(&cancel).map(|_| true);
             }
         }

@@ -5,7 +5,7 @@ use super::state::ticket::OwnerKey;
 use crate::answer::Answer;
 use crate::change::Change;
 use crate::command::Acquire;
-use crate::id::{LeaseKey, TicketId};
+use crate::id::{LeaseKey, TicketId, lease_key};
 use crate::text::LockName;
 
 impl Machine {
@@ -69,6 +69,19 @@ impl Machine {
                     false => waiting.push(child),
                 }
             }
+        }
+        waiting
+    }
+
+    /// Like [`Self::waits_of_descendants`], for the requests for pools. The search for deadlocks does not follow those.
+    pub(super) fn pool_waits_under(&self, id: TicketId) -> Vec<TicketId> {
+        let mut waiting = Vec::new();
+        let mut next = vec![id];
+        while let Some(id) = next.pop() {
+            let lease = lease_key(&self.ticket(id).lease.hash());
+            let from_lease = self.index.nested_pool_waiters.range((lease, TicketId(0))..);
+            waiting.extend(from_lease.take_while(|(it, _)| *it == lease).map(|(_, id)| *id));
+            next.extend(self.extensions.nested.children(id));
         }
         waiting
     }

@@ -9,7 +9,7 @@ use super::state::requests::{RequestState, generated_key, request_key};
 use super::state::ticket::Parts;
 use super::{Attribution, Machine, Mode};
 use crate::answer::{Answer, Ended, Refusal, Released};
-use crate::change::Settled;
+use crate::change::{Action, Change, Settled};
 use crate::command::{Cancel, Detach, Release, Target};
 use crate::id::{RequestKey, SessionId, TicketId};
 use crate::limits;
@@ -224,7 +224,15 @@ impl Machine {
         let key = request_key(&cancel.caller.key, session, cancel.names.iter(), &cancel.request);
         match self.state.requests.get(&key).map(|seen| seen.state) {
             Some(RequestState::Ticket(id)) => {
-                Ok(Answer::Released(self.cancel_level(id, Some(key))))
+                let own_change = self.applied.changes.len();
+                let released = self.cancel_level(id, Some(key));
+                if let Some(Change::Lock(change)) = self.applied.changes.get_mut(own_change)
+                    && change.action == Action::Left
+                    && !cancel.attributes.is_empty()
+                {
+                    change.attributes.get_or_insert_default().merge(&cancel.attributes);
+                }
+                Ok(Answer::Released(released))
             }
             Some(RequestState::Ended(ended, token)) => self.cancel_again(ended, token, cancel),
             Some(RequestState::Session(_)) => refuse(Refusal::RequestIdReused),

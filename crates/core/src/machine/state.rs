@@ -73,6 +73,10 @@ pub(super) struct Index {
     pub(super) granted: PackedMap<(Time, TicketId), ()>,
     /// Waiting tickets in order of arrival.
     pub(super) waiting: BTreeSet<TicketId>,
+    /// How many of them are [not counted](crate::PoolRequest::is_uncounted).
+    pub(super) uncounted_waiters: usize,
+    /// Those that wait for a pool under another grant, by the lease of that grant.
+    pub(super) nested_pool_waiters: BTreeSet<(LeaseKey, TicketId)>,
     /// Waiting tickets whose clients have been disconnected for too long.
     pub(super) passed_over: BTreeSet<TicketId>,
     /// Tickets in sessions that are in their grace period, or passed over.

@@ -10,6 +10,7 @@ use crate::claim::Claim;
 use crate::earlier::runs;
 use crate::id::{LeaseRecord, Permits, SessionId, TicketId, Token};
 use crate::limits;
+use crate::pool::PoolRequest;
 use crate::purpose::Purpose;
 use crate::text::{KeyName, LockName};
 use crate::time::Time;
@@ -124,7 +125,9 @@ impl Machine {
 
     fn waiter_views(&self, name: &LockName, lock: &Lock) -> Vec<WaiterView> {
         let now = self.state.now;
-        let usual = lock.average_hold();
+        // A request for a pool may leave for another member, so nothing is known from the first one on.
+        let is_of_pool = |id| self.ticket(id).named_owner().and_then(PoolRequest::of).is_some();
+        let mut usual = lock.average_hold();
         let upgrade = lock.upgrade().map(|upgrade_id| {
             let upgrade = &self.state.upgrades[&upgrade_id];
             (upgrade.ticket, upgrade.arrived_at, Some(upgrade.wait_until), Claim::Exclusive)
@@ -144,7 +147,10 @@ impl Machine {
                 waited: now.since(arrived_at),
                 wait_left: until.map_or(Duration::ZERO, |until| until.since(now)),
                 absent: self.ticket(id).is_absent(),
-                expected_in: usual.map(|hold| hold * u32::try_from(ahead + 1).unwrap_or(u32::MAX)),
+                expected_in: {
+                    usual.take_if(|_| is_of_pool(id));
+                    usual.map(|hold| hold * u32::try_from(ahead + 1).unwrap_or(u32::MAX))
+                },
                 is_standby: self.is_standby(id),
                 under: self.outer_lock(id),
             })
@@ -255,7 +261,8 @@ impl Machine {
             held: self.index.held_locks,
             waited: self.index.waited_locks.len(),
             idle: self.index.idle_locks,
-            waiters: self.index.waiting.len() + self.state.upgrades.len(),
+            waiters: self.index.waiting.len() - self.index.uncounted_waiters
+                + self.state.upgrades.len(),
             sessions: self.session_count(),
             grants,
             rows: self.rows_of_clients(),

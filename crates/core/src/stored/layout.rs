@@ -60,7 +60,7 @@ layouts! {
         without { under, attributes, start };
     Amend { name, lease, new_lease, note, ttl } without { can_hand_over, attributes };
     Break { caller, scope, name, reason, token };
-    Cancel { caller, names, session, request };
+    Cancel { caller, names, session, request } without { attributes };
     Convert { caller, name, lease, to, wait } without { if_token };
     EndDelay { caller, scope, name, reason };
     EndSession { caller, id, by };

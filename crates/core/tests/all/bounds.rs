@@ -38,6 +38,7 @@ fn cancel(id: &str) -> Command {
         names: vec![name("deploy")],
         session: None,
         request: RequestId::new(id).expect("valid request id"),
+        attributes: Default::default(),
     }))
 }
 

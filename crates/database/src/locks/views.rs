@@ -139,9 +139,15 @@ impl Locks {
         let holder = state.tickets().iter().find(|ticket| ticket.token() == Some(token));
         let Some(holder) = holder else { return Vec::new() };
         let is_holder = |(_, outer): &(LockName, RecordTicket)| outer.lease() == holder.lease();
+        let is_above_pool = |lease| {
+            let outer = |(_, grant): (_, RecordTicket)| self.outer_grants(&grant);
+            lease == holder.lease()
+                || self.grant(lease).map(outer).is_some_and(|all| all.iter().any(is_holder))
+        };
         let link_of = |waiter: &RecordTicket| match holder.session() {
             _ if waiter.owner() == holder.owner() => Some(WaitLink::Own),
             _ if self.outer_grants(waiter).iter().any(is_holder) => Some(WaitLink::Nested),
+            _ if waiter.lease_above_pool().is_some_and(is_above_pool) => Some(WaitLink::Nested),
             session => {
                 (session.is_some() && waiter.session() == session).then_some(WaitLink::Session)
             }

@@ -179,7 +179,13 @@ async fn numbered_request_that_was_cancelled_before_it_arrived_is_rejected() {
     let session = open(&one, LONG).await;
     let id = "seq-0000000001";
     let (names, request) = (vec![name("a")], RequestId::new(id).unwrap());
-    let cancel = Cancel { caller: caller(), names, session: Some(session), request };
+    let cancel = Cancel {
+        caller: caller(),
+        names,
+        session: Some(session),
+        request,
+        attributes: Default::default(),
+    };
     let answer = one.submit(Command::Cancel(Box::new(cancel))).await.unwrap().answer;
     assert!(matches!(answer, Answer::Released(released) if released.cancelled));
     refused(&one, named(in_session(acquire("a", Duration::ZERO), session), id)).await;

@@ -280,7 +280,8 @@ async fn cancel_frees_the_remaining_locks_after_one_was_broken() {
     take(&one, both(None)).await;
     break_one(&one, "a").await;
     let (names, request) = (vec![name("a"), name("b")], RequestId::new("request-1").unwrap());
-    let cancel = Cancel { caller: caller(), names, session: None, request };
+    let cancel =
+        Cancel { caller: caller(), names, session: None, request, attributes: Default::default() };
     one.submit(Command::Cancel(Box::new(cancel))).await.unwrap();
     assert_eq!(holders(&one, "b").await, 0);
 }

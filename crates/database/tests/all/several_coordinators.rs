@@ -322,6 +322,7 @@ async fn late_copy_of_a_cancelled_request_does_not_join_a_long_queue() {
         names: vec![name("a")],
         session: Some(session),
         request: queued.request,
+        attributes: Default::default(),
     };
     other.submit(Command::Cancel(cancel.into())).await.unwrap();
     assert!(matches!(refused(&one, asked(session)).await, Refusal::RequestFinished { .. }));

@@ -59,3 +59,8 @@ export function formatError(error) {
   const text = message.replace(/( at line \d+ column \d+|\.)$/, "");
   return `${text.charAt(0).toUpperCase()}${text.slice(1)}.`;
 }
+
+/** Whether a request waits for any one of several locks. @param {{ owner?: string | null }} waiter */
+export function isOfPool({ owner }) {
+  return /^pool-[^-]{12}-\d+(-[0-9a-f]+)?$/.test(owner ?? "");
+}

@@ -24,7 +24,7 @@ import {
   waiterCount,
 } from "./components.js";
 import { element } from "./dom.js";
-import { formatCount, formatDuration, formatMoment, formatNumber } from "./format.js";
+import { formatCount, formatDuration, formatMoment, formatNumber, isOfPool } from "./format.js";
 import { loadIncidents } from "./incidents-view.js";
 import { jobBadge, jobSections, readJob } from "./job-records.js";
 import { lastRun, nextRun, runClient, runOutcome } from "./runs.js";
@@ -169,7 +169,7 @@ function queueTable(lock) {
     ["Waiter", describeWaiter],
     ["Waiting for", (waiter) => formatDuration(waiter.waited), "number"],
     ["Gives up in", (waiter) => (waiter.unlimited ? "never" : formatDuration(waiter.wait_left)), "number"],
-    ["Expected in", (waiter) => expectedWait(lock, waiter), "number"],
+    ["Expected in", (waiter) => (isOfPool(waiter) ? "in a pool" : expectedWait(lock, waiter)), "number"],
   ]);
   return [rows, remainder(waiterCount(lock), shown.length)];
 }

@@ -1,6 +1,6 @@
 // Converts responses to spans, and names what happened to a span.
 
-import { formatClient, formatCount, formatDuration } from "./format.js";
+import { formatClient, formatCount, formatDuration, isOfPool } from "./format.js";
 
 /** @import { Interval, LaneResponse, Span, SpanResponse, TimeRange, Timeline, TimelineResponse } from "./timeline-types.js" */
 
@@ -75,7 +75,7 @@ export function isTrouble(span) {
 
 /** @param {Span} span */
 export function roleOf(span) {
-  if (span.kind === "wait") return span.standby ? "Standby" : "Wait";
+  if (span.kind === "wait") return span.standby ? "Standby" : isOfPool(span) ? "Wait for a pool" : "Wait";
   return span.purpose ? { election: "Leader", job: "Run" }[span.purpose] : "Grant";
 }
 

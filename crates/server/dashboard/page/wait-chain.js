@@ -3,7 +3,7 @@
 import { get, pathSegment } from "./api.js";
 import { badge, clientName, details, lockLink } from "./components.js";
 import { element } from "./dom.js";
-import { formatCount, formatDuration } from "./format.js";
+import { formatCount, formatDuration, isOfPool } from "./format.js";
 
 /** @import { Content, Holder, Step } from "./types.js" */
 /** @typedef {Step & { waits: Link[] }} Link `waits`: the holders of the locks that this holder waits for. */
@@ -108,6 +108,12 @@ function lockItems(links) {
   );
 }
 
+/** @param {Link} link */
+function describeLink({ waiter, lock }) {
+  const pool = waiter && isOfPool(waiter) ? "a pool with " : "";
+  return `${WAITERS[waiter?.link ?? "own"]} waits for ${pool}${lock}`;
+}
+
 /** @param {Link} link @returns {Content} */
 function linkItems({ lock, holder, state, waits }) {
   const name = lockLink(lock);
@@ -126,7 +132,7 @@ function linkItems({ lock, holder, state, waits }) {
     [name, " is held by ", element("strong", {}, clientName(holder))],
     [` for ${formatDuration(holder.held_for)} `, state === "root" && badge("warning", "chain root")],
     details(
-      ...groups.map(([{ waiter, lock }]) => `${WAITERS[waiter?.link ?? "own"]} waits for ${lock}`),
+      ...groups.map(([link]) => describeLink(link)),
       state === "root" && "It waits for no lock: check it first",
       unknown,
     ),

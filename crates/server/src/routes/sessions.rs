@@ -130,7 +130,7 @@ pub(super) async fn release_in_session(mut call: Call) -> Result<Response, Error
     let request: SessionReleaseRequest = call.read().await?;
     let session = own_session(&call, id, request.session)?;
     let requests = request.requests.into_iter().map(|entry| body::json(entry.get().as_bytes()));
-    call.ok(&call.service().release_each(&caller, session, requests).await?)
+    call.ok(&call.service().release_each(&caller, session, requests, request.superseded).await?)
 }
 
 /// Waits until requests of a session are granted or have ended, or its grants are lost or recalled.

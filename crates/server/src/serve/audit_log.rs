@@ -52,6 +52,7 @@ pub(super) fn events_of(changes: &[Change], slow: Duration) -> Vec<AuditEvent> {
             Action::Released | Action::Expired | Action::SessionEnded | Action::Broken => {
                 freed.insert(&change.name, change);
             }
+            Action::Granted if change.is_of_pool() => {}
             Action::Granted
                 if u128::from(change.micros) > slow.as_micros() && !change.is_standby() =>
             {

@@ -178,7 +178,13 @@ async fn new_requests_leave_request_ids_for_releases() {
     let cancel = |number| {
         let (caller, names) = (a.caller(), vec![LockName::new("x").unwrap()]);
         let request = RequestId::new(format!("request-{number}")).unwrap();
-        Command::Cancel(Box::new(Cancel { caller, names, session: None, request }))
+        Command::Cancel(Box::new(Cancel {
+            caller,
+            names,
+            session: None,
+            request,
+            attributes: Default::default(),
+        }))
     };
     submit_all(&service, (RESERVED_IDS..limits::REQUEST_IDS_PER_KEY_MAX).map(cancel)).await;
     let named = |name| request!("name": name, "ttl": 3600, "request_id": "request-a");

@@ -30,7 +30,7 @@ const MINUTE_MILLIS: u64 = 60_000;
 
 /// Whether a request has waited, and left the queue without the lock.
 pub fn has_given_up(change: &LockChange) -> bool {
-    change.action == Action::Left && has_waited(change, GIVEN_UP_WAIT_MIN)
+    change.is_given_up() && has_waited(change, GIVEN_UP_WAIT_MIN)
 }
 
 pub(super) fn kind_of(change: &LockChange, long_wait: Duration) -> Option<IncidentKind> {
@@ -41,6 +41,7 @@ pub(super) fn kind_of(change: &LockChange, long_wait: Duration) -> Option<Incide
         Action::SessionEnded if change.by.is_some() => Some(IncidentKind::Broken),
         Action::SessionEnded | Action::Expired | Action::Granted if has_not_begun => None,
         Action::SessionEnded | Action::Expired => Some(IncidentKind::Lost),
+        Action::Granted if change.is_of_pool() => None,
         Action::Granted if has_waited(change, long_wait) => Some(IncidentKind::LongWait),
         _ if change.run_end().is_some_and(|end| end != RunEnd::Finished) => {
             Some(IncidentKind::JobFailed)

@@ -134,6 +134,7 @@ impl Service {
                     names: candidate.statements.iter().map(|stated| stated.name.clone()).collect(),
                     session: Some(session),
                     request: RequestId::numbered(first.number),
+                    attributes: Default::default(),
                 })));
                 LostWriteKind::Release
             }

@@ -94,14 +94,24 @@ impl Service {
     pub fn release<'a>(
         &'a self,
         identity: &'a Identity,
+        request: ReleaseRequest,
+    ) -> BoxFuture<'a, Result<Released, Error>> {
+        self.release_with(identity, request, Attributes::default())
+    }
+
+    /// Like [`Self::release`]. A cancellation gets these attributes.
+    pub(super) fn release_with<'a>(
+        &'a self,
+        identity: &'a Identity,
         mut request: ReleaseRequest,
+        attributes: Attributes,
     ) -> BoxFuture<'a, Result<Released, Error>> {
         Box::pin(async move {
             identity.must_cover_each(request.name.iter().chain(&request.names))?;
             if request.lease.is_none() && request.request_id.is_some() {
                 check_names(&request.names)?;
                 request.names.extend(request.name.take());
-                return self.cancel(identity, request).await;
+                return self.cancel(identity, request, attributes).await;
             }
             let target = target(request.lease, request.session)?;
             self.must_cover_leases(identity, request.name.as_ref(), request.lease.as_slice())
@@ -121,7 +131,7 @@ impl Service {
         Box::pin(async move {
             let Some(lease) = request.lease else {
                 request.names = vec![lock];
-                return self.cancel(identity, request).await;
+                return self.cancel(identity, request, Attributes::default()).await;
             };
             let target = Target::Lease(lease.hash());
             self.release_target(identity, &request, Some(lock), target).await.map(Released::from)
@@ -187,6 +197,7 @@ impl Service {
         &self,
         identity: &Identity,
         request: ReleaseRequest,
+        attributes: Attributes,
     ) -> Result<Released, Error> {
         let id = request.request_id.ok_or_else(|| Error::missing("lease"))?;
         let session = request.session;
@@ -199,6 +210,7 @@ impl Service {
             names: request.names,
             session,
             request: id.clone(),
+            attributes,
         };
         let submitted = self.execute(Command::Cancel(Box::new(cancel))).await;
         let reply = submitted.map_err(|error| error.with_request_id(Some(id)))?;

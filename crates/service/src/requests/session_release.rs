@@ -2,24 +2,27 @@
 
 use futures::future::BoxFuture;
 use tenure_api::{ReleaseRequest, ReleaseResults};
-use tenure_core::{SessionHandle, SubmitError};
+use tenure_core::{Attributes, SessionHandle, SubmitError};
 use tokio::sync::oneshot;
 
 use super::entries::{self, SlowEntries};
 use crate::{Error, Identity, Service};
 
 impl Service {
-    /// Does what [`Self::release`] does for each request. An error stands for one that could not be read.
+    /// Does what [`Self::release`] does for each request. An error stands for one that could not be read. For
+    /// `is_superseded`, see [`Attributes::is_superseded`].
     pub fn release_each<'a>(
         &'a self,
         identity: &'a Identity,
         session: SessionHandle,
         requests: impl ExactSizeIterator<Item = Result<ReleaseRequest, Error>> + Send + 'a,
+        is_superseded: bool,
     ) -> BoxFuture<'a, Result<ReleaseResults, Error>> {
         Box::pin(async move {
             entries::check_count(requests.len())?;
             let requests = requests.map(|request| in_session(session, request?)).collect();
-            let results = self.spawn_releases(identity.clone(), requests).await;
+            let attributes = Attributes { is_superseded, ..Attributes::default() };
+            let results = self.spawn_releases(identity.clone(), requests, attributes).await;
             results.map_err(|_| SubmitError::Unknown.into())
         })
     }
@@ -28,11 +31,12 @@ impl Service {
         &self,
         identity: Identity,
         requests: Vec<Result<ReleaseRequest, Error>>,
+        attributes: Attributes,
     ) -> oneshot::Receiver<ReleaseResults> {
         let (service, (sender, receiver)) = (self.clone(), oneshot::channel());
         self.runtime.spawn(Box::pin(async move {
-            let releases =
-                requests.into_iter().map(|it| Ok(service.release(&identity, it?))).collect();
+            let release = |request| service.release_with(&identity, request, attributes.clone());
+            let releases = requests.into_iter().map(|request| request.map(release)).collect();
             let respond = |results| drop(sender.send(ReleaseResults::from_iter(results)));
             entries::execute(&*service.runtime, releases, SlowEntries::Report, respond).await;
         }));

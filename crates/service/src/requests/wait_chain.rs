@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
 use tenure_api::{ChainStep, ChainWaiter, StepState, WaitChain};
-use tenure_core::{Claim, HolderView, HolderWait, LockName, LockView, WaitLink};
+use tenure_core::{Claim, HolderView, HolderWait, LockName, LockView, PoolRequest, WaitLink};
 
 use crate::{Error, Identity, Service};
 
@@ -77,6 +77,8 @@ impl ChainSearch<'_> {
     async fn follow_holder(&mut self, holder: HolderView, step: ChainStep) -> Result<(), Error> {
         let backend = &self.service.backend;
         let mut waits = backend.waits_of_holder(&step.lock, holder.holder.token).await?;
+        // A holder that has just got a member of a pool is about to leave the other queues.
+        waits.retain(|wait| !PoolRequest::is_same_call(&wait.owner, &holder.holder.owner));
         let mut seen = BTreeSet::new();
         waits.retain(|wait| !is_standby_of_session(wait) && seen.insert(wait.lock.clone()));
         let (index, depth, mut state) = (self.steps.len(), step.depth, StepState::Root);

@@ -59,6 +59,7 @@ pub(super) fn leave_session(
             request: request.clone(),
             give_up_at: GiveUpAt::after(client.now(), good_for),
             number: None,
+            has_member: None,
         };
         let pending = PendingRequests::new(client.clone(), abandoned.for_each_lock());
         let (lease, ttl) = (grant.secret, Some(Seconds(good_for)));

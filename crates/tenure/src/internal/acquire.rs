@@ -19,6 +19,7 @@ pub(super) mod backlog;
 mod batches;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -85,7 +86,7 @@ impl Lifetime {
         let without_session = |names, ttl| {
             let request = random::request_id(&*client.runtime);
             let give_up_at = GiveUpAt::after(client.now(), ttl);
-            Ok(AbandonedRequest { names, request, give_up_at, number: None })
+            Ok(AbandonedRequest { names, request, give_up_at, number: None, has_member: None })
         };
         let session = match self {
             Lifetime::DefaultSession => client.session(began, wait).await?,
@@ -98,7 +99,13 @@ impl Lifetime {
         };
         let number = session.requests.add(reentrant);
         let give_up_at = GiveUpAt::SessionEnd(session);
-        Ok(AbandonedRequest { names, request: number.id(), give_up_at, number: Some(number) })
+        Ok(AbandonedRequest {
+            names,
+            request: number.id(),
+            give_up_at,
+            number: Some(number),
+            has_member: None,
+        })
     }
 }
 
@@ -110,6 +117,17 @@ pub(crate) fn acquire(
     lifetime: Lifetime,
     wait: Option<Duration>,
 ) -> BoxFuture<'static, Result<Granted, Failure>> {
+    acquire_with(client, body, lifetime, wait, None)
+}
+
+/// Like [`acquire`]. For `has_member`, see [`AbandonedRequest::has_member`].
+pub(super) fn acquire_with(
+    client: Arc<Client>,
+    body: AcquireRequest,
+    lifetime: Lifetime,
+    wait: Option<Duration>,
+    has_member: Option<Arc<AtomicBool>>,
+) -> BoxFuture<'static, Result<Granted, Failure>> {
     let waits_in_session = matches!(lifetime, Lifetime::DefaultSession | Lifetime::Session(_))
         && wait != Some(Duration::ZERO)
         && client.is_remote();
@@ -117,7 +135,9 @@ pub(crate) fn acquire(
     let first = lock_names(&body).next().filter(|_| waits_in_session);
     let position = first.map(|name| Position::last(client.clone(), name.clone()));
     let began = client.now();
-    Box::pin(Acquisition { client, body, lifetime, began, wait, position, held: None }.run())
+    Box::pin(
+        Acquisition { client, body, lifetime, began, wait, position, held: None, has_member }.run(),
+    )
 }
 
 /// One call for locks, which may need several requests.
@@ -132,6 +152,7 @@ struct Acquisition {
     position: Option<Position>,
     /// Why it had to wait, when the server last said so.
     held: Option<Held>,
+    has_member: Option<Arc<AtomicBool>>,
 }
 
 impl Acquisition {
@@ -177,6 +198,7 @@ impl Acquisition {
         let mut abandoned =
             self.lifetime.begin_request(&client, names, reentrant, self.began, self.wait).await?;
         abandoned.request = self.body.request_id.clone().unwrap_or(abandoned.request);
+        abandoned.has_member = self.has_member.clone();
         let request = abandoned.request.clone();
         let session = abandoned.give_up_at.session().cloned();
         let body = self.complete_body(request.clone(), session.as_deref());

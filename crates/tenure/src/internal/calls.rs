@@ -112,9 +112,9 @@ calls! {
         }
     };
 
-    ReleaseInSession { session: SessionHandle, requests: Vec<ReleaseRequest> } -> ReleaseResults, |c, b| Ending,
-    HttpCall::post(format!("/v1/sessions/{}/release", c.session.id), &SessionReleaseRequest::new(c.session, &c.requests)),
-    b.service.release_each(&b.identity, c.session, c.requests.into_iter().map(Ok)), {
+    ReleaseInSession { session: SessionHandle, requests: Vec<ReleaseRequest>, is_superseded: bool } -> ReleaseResults, |c, b| Ending,
+    HttpCall::post(format!("/v1/sessions/{}/release", c.session.id), &c.body()),
+    b.service.release_each(&b.identity, c.session, c.requests.into_iter().map(Ok), c.is_superseded), {
         fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
             self.requests.iter_mut().flat_map(|it| it.name.iter_mut().chain(&mut it.names)).try_for_each(rename)
         }
@@ -458,4 +458,12 @@ calls! {
     HttpCall::post("/v1/cluster/transfer", &c.0), needs_server("cluster"), {
         fn hold(&self) -> Duration { MEMBERSHIP_CHANGE_MAX }
     };
+}
+
+impl ReleaseInSession {
+    fn body(&self) -> SessionReleaseRequest {
+        let mut body = SessionReleaseRequest::new(self.session, &self.requests);
+        body.superseded = self.is_superseded;
+        body
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -82,6 +83,8 @@ pub(crate) struct AbandonedRequest {
     pub(crate) give_up_at: GiveUpAt,
     /// `None` outside of a session.
     pub(crate) number: Option<RequestNumber>,
+    /// For a member of a pool: whether its call has got one of the members.
+    pub(crate) has_member: Option<Arc<AtomicBool>>,
 }
 
 /// When a cleanup task becomes pointless, because what it would release has ended by itself.
@@ -233,8 +236,13 @@ impl AbandonedRequest {
             request: self.request.clone(),
             give_up_at: self.give_up_at.clone(),
             number: self.number.clone(),
+            has_member: None,
         };
         self.names.iter().map(of).collect()
+    }
+
+    fn is_superseded(&self) -> bool {
+        self.has_member.as_ref().is_some_and(|has_member| has_member.load(Ordering::Relaxed))
     }
 
     fn release_request(&self) -> ReleaseRequest {

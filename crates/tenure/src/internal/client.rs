@@ -64,6 +64,7 @@ pub(crate) struct Client {
     pub(crate) names: UniqueNames,
     pub(crate) work: Arc<OpenWork>,
     pub(super) batches: Batches,
+    pub(super) pool_turns: super::pool::turns::Turns,
     #[cfg(feature = "testing")]
     pub(crate) faults: super::faults::Faults,
     router: Arc<Router>,

@@ -1,29 +1,32 @@
-//! Acquires any one of several locks, the *members* of a pool. The server knows nothing of pools.
+//! Acquires any one of several locks, the *members* of a pool. The server has no rule for pools. Its views
+//! recognize their requests by the [owner](PoolRequest).
 //!
 //! The members are first tried one after the other, so that a call takes only one of several free members. If all are
 //! held, the call joins each queue, keeps the first grant, and cancels the other requests. One of those may have been
 //! granted meanwhile, and its cancellation passes this *surplus* grant on.
 
+pub(super) mod turns;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, select_all};
 use tenure_api::{AcquireRequest, Code, Mode, Seconds, Wanted};
-use tenure_core::{LockName, Owner};
+use tenure_core::{LockName, PoolRequest, lease_key};
 use tenure_runtime::Moment;
 
-use super::acquire::{Granted, Lifetime, acquire, take_over};
+use super::acquire::{Granted, Lifetime, acquire, acquire_with, take_over};
 use super::calls::GetInfo;
 use super::retry::Backoff;
 use super::retry::rule::RetryRule;
 use super::{Client, Denied, Failure};
 use crate::error::{Held, Refusal};
+use turns::Turn;
 
 /// Each waiting call has a request in the queue of every member.
 const MEMBERS_MAX: usize = 32;
-/// The first word of the owners of waiting requests.
-const OWNER_LABEL: &str = "pool";
 /// How often a call that does not wait tries again because of a surplus grant, whose client may have crashed.
 const SURPLUS_RETRIES_MAX: u32 = 5;
 const NO_WAIT: Option<Duration> = Some(Duration::ZERO);
@@ -51,8 +54,8 @@ pub(crate) fn acquire_any(
         return Box::pin(call.run_without_waiting());
     }
     // Outside of the future, so that the order in the queues is that of the calls.
-    let requests = call.waiting_requests();
-    Box::pin(call.run(requests))
+    let turn = Turn::last(call.client.clone(), call.members[0].clone());
+    Box::pin(call.run(turn))
 }
 
 struct PoolCall {
@@ -66,7 +69,7 @@ struct PoolCall {
 }
 
 impl PoolCall {
-    async fn run(self, requests: Vec<Acquiring>) -> Result<Granted, Failure> {
+    async fn run(self, turn: Turn) -> Result<Granted, Failure> {
         let deadline = self.client.deadline(self.began, self.wait);
         match self.client.until(deadline, self.try_members()).await {
             Some(Ok(Ok(granted))) => return Ok(granted),
@@ -75,7 +78,11 @@ impl PoolCall {
             Some(Ok(Err(_)) | Err(Failure::Abandoned { .. })) | None => {}
             Some(Err(failure)) => return Err(failure),
         }
-        let granted = self.wait_for_first(requests).await?;
+        self.client.until(deadline, turn.wait()).await;
+        let has_member = Arc::default();
+        let requests = self.waiting_requests(&has_member);
+        drop(turn);
+        let granted = self.wait_for_first(requests, &has_member).await?;
         self.apply_deferred_options(granted).await
     }
 
@@ -127,28 +134,41 @@ impl PoolCall {
         Ok(())
     }
 
-    /// A request for each member, which is sent when it is polled.
+    /// A request for each member. From now on, this client's later callers of a member wait behind it.
     ///
     /// The search for deadlocks assumes that an owner needs all that it waits for, and all that is requested under its
     /// locks. So each request has an owner of its own, and no `under`. They are always in a session: with their own
     /// TTL, a program that crashes could leave several members held for hours.
-    fn waiting_requests(&self) -> Vec<Acquiring> {
-        let call = self.client.names.owner(OWNER_LABEL);
+    fn waiting_requests(&self, has_member: &Arc<AtomicBool>) -> Vec<Acquiring> {
+        let call = self.client.names.owner(PoolRequest::LABEL);
+        let outer_lease = self.body.under.map(|lease| lease_key(&lease.hash()));
+        let waited = self.client.now().since(self.began);
+        let wait = self.wait.map(|wait| wait.saturating_sub(waited));
         let lifetime = match &self.lifetime {
             Lifetime::Session(session) => Lifetime::Session(session.clone()),
             _ => Lifetime::DefaultSession,
         };
         let request = |(index, name): (usize, &LockName)| {
-            let owner = Owner::new(format!("{call}-{index}")).expect("it is short and plain");
+            let owner = PoolRequest::owner(&call, index, outer_lease);
             let (name, owner) = (Some(name.clone()), Some(owner));
             let body = AcquireRequest { name, owner, under: None, ttl: None, ..self.body.clone() };
-            acquire(self.client.clone(), body, lifetime.clone(), self.wait)
+            acquire_with(
+                self.client.clone(),
+                body,
+                lifetime.clone(),
+                wait,
+                Some(has_member.clone()),
+            )
         };
         self.members.iter().enumerate().map(request).collect()
     }
 
     /// Returns the first grant, and cancels the other requests by dropping them.
-    async fn wait_for_first(&self, requests: Vec<Acquiring>) -> Result<Granted, Failure> {
+    async fn wait_for_first(
+        &self,
+        requests: Vec<Acquiring>,
+        has_member: &AtomicBool,
+    ) -> Result<Granted, Failure> {
         let numbered =
             |(index, request): (usize, Acquiring)| Box::pin(async move { (index, request.await) });
         let mut open: Vec<_> = requests.into_iter().enumerate().map(numbered).collect();
@@ -156,7 +176,10 @@ impl PoolCall {
         while !open.is_empty() {
             let ((index, result), _, others) = select_all(open).await;
             let held = match result {
-                Ok(granted) => return Ok(granted),
+                Ok(granted) => {
+                    has_member.store(true, Ordering::Relaxed);
+                    return Ok(granted);
+                }
                 Err(failure) => into_held(failure)?,
             };
             if index == 0 {
@@ -240,7 +263,7 @@ fn into_held(failure: Failure) -> Result<Held, Failure> {
 fn has_surplus(refusals: &[Held]) -> bool {
     let owners = refusals.iter().flat_map(|held| &held.holders).map(|it| it.owner.as_str());
     let mut calls = owners.filter_map(|owner| {
-        Some(owner.strip_prefix(OWNER_LABEL)?.strip_prefix('-')?.split_once('-')?.0)
+        Some(owner.strip_prefix(PoolRequest::LABEL)?.strip_prefix('-')?.split_once('-')?.0)
     });
     let mut seen = BTreeSet::new();
     calls.any(|call| !seen.insert(call))

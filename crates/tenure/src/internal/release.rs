@@ -68,7 +68,7 @@ async fn send_ready(client: Arc<Client>, session: Arc<SessionState>) {
 /// A caller that has left reads no reply: it has passed its release on to the cleanup.
 async fn send_batch(client: &Client, session: &SessionState, batch: Vec<unsent::Entry>) {
     let (requests, replies): (_, Vec<_>) = batch.into_iter().unzip();
-    let call = ReleaseInSession { session: session.handle, requests };
+    let call = ReleaseInSession { session: session.handle, requests, is_superseded: false };
     if let Some(results) = send_shared(client, session, &call).await {
         return replies
             .into_iter()

@@ -83,3 +83,20 @@ async fn waits_for_several_locks_end_under_the_prefix_of_the_url() {
         assert!(grant.unwrap().tokens().keys().map(|name| name.as_str()).eq(["a", "b"]));
     }
 }
+
+#[tokio::test]
+async fn pool_call_that_still_tries_its_members_delays_no_other_call() {
+    let server = Server::start("memory");
+    server.proxy.refuse_websockets();
+    let tenure = server.client().await;
+    // Only a request that does not wait has this path.
+    server.proxy.lose_answers_to("/v1/acquire", usize::MAX);
+    let other_call = async {
+        wait_until(async || server.proxy.answers_to_lose() < usize::MAX).await;
+        tenure.lock("gpu/1").wait(Duration::from_secs(5)).acquire().await
+    };
+    tokio::select! {
+        pool = tenure.any_lock(["gpu/0", "gpu/1"]).acquire() => panic!("it has ended: {pool:?}"),
+        other = other_call => other.unwrap().release().await.unwrap(),
+    }
+}

@@ -57,6 +57,16 @@ impl RecordTicket {
         self.fields().attributes.as_ref()?.outer_lease
     }
 
+    /// See [`PoolRequest::outer_lease`](crate::PoolRequest::outer_lease).
+    pub fn lease_above_pool(&self) -> Option<LeaseKey> {
+        self.inner().lease_above_pool()
+    }
+
+    /// Whether it waits, and is [not counted](crate::PoolRequest::is_uncounted).
+    pub fn is_uncounted_waiter(&self) -> bool {
+        !self.is_granted() && self.inner().is_uncounted()
+    }
+
     /// Identifies its owner in the records of all locks; `None` for an owner with only this ticket.
     pub fn owner_hash(&self) -> Option<RequestKey> {
         self.shared.owner_hash

@@ -9,7 +9,8 @@ use super::lock::Lock;
 use super::requests::RequestIdentity;
 use crate::answer::OperatorAction;
 use crate::claim::Claim;
-use crate::id::{LeaseRecord, RequestKey, SessionId, TicketId, Token};
+use crate::id::{LeaseKey, LeaseRecord, RequestKey, SessionId, TicketId, Token};
+use crate::pool::PoolRequest;
 use crate::text::{KeyName, LockName, Note, Owner, RequestId};
 use crate::time::Time;
 
@@ -215,6 +216,16 @@ impl Ticket {
             OwnerName::Named(owner) => Some(owner),
             OwnerName::Session | OwnerName::Fresh => None,
         }
+    }
+
+    /// See [`PoolRequest::is_uncounted`].
+    pub(crate) fn is_uncounted(&self) -> bool {
+        self.named_owner().is_some_and(PoolRequest::is_uncounted)
+    }
+
+    /// See [`PoolRequest::outer_lease`].
+    pub(crate) fn lease_above_pool(&self) -> Option<LeaseKey> {
+        PoolRequest::of(self.named_owner()?)?.outer_lease
     }
 
     /// The owner in its scope.

@@ -52,5 +52,6 @@ pub(super) fn cancel(acquire: &Acquire, queued: &Queued) -> Command {
         names: acquire.wants.iter().map(|want| want.name.clone()).collect(),
         session: session_of(acquire.life),
         request: queued.request.clone(),
+        attributes: Default::default(),
     }))
 }

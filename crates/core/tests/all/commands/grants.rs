@@ -139,6 +139,8 @@ impl Draw<'_> {
         Attributes {
             // Only a coordinator sets it.
             outer_lease: None,
+            // Only a cancellation has it.
+            is_superseded: false,
             purpose: self.of(&[None, Some(Purpose::Election), Some(Purpose::Job)]),
             has_other_lock: self.one_in(2),
             outcome: self.one_in(2).then(|| self.run_end()),

@@ -130,6 +130,7 @@ impl Draw<'_> {
                 RequestName::Client(id) if !self.one_in(4) => id,
                 _ => self.recent(&self.known.request_ids).unwrap_or_else(|| self.request_id()),
             },
+            attributes: Default::default(),
         }
     }
 

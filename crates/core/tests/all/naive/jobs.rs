@@ -170,6 +170,7 @@ impl Naive {
                     names: vec![name.clone()],
                     session: Some(session),
                     request,
+                    attributes: Default::default(),
                 })?;
             }
             return Ok(end.is_none());

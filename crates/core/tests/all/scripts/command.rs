@@ -155,7 +155,13 @@ impl World {
 
     fn cancel(&mut self, words: &mut Words) -> Read<(String, Command)> {
         let request = self.request(words)?;
-        let mut cancel = Cancel { caller: caller(), names: vec![], session: None, request };
+        let mut cancel = Cancel {
+            caller: caller(),
+            names: vec![],
+            session: None,
+            request,
+            attributes: Default::default(),
+        };
         while let Some(word) = words.next() {
             match word.as_str() {
                 "on" => cancel.names = names(words)?,

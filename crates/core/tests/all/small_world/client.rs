@@ -143,6 +143,7 @@ impl Client {
                 names: self.names.clone(),
                 session: self.handle(),
                 request: self.request().expect("the request has an id"),
+                attributes: Default::default(),
             })),
             Message::Detach(ticket) => {
                 Command::Detach(Detach { ticket, returning: self.kind != Kind::Unnamed })

@@ -19,6 +19,8 @@ type Since = i64;
 pub(crate) struct RecordCounts {
     grants: u32,
     waiters: u32,
+    /// Without those that another request of their call for a pool stands for.
+    counted_waiters: u32,
     pub(crate) has_job: bool,
     /// When the oldest grant and the oldest wait began.
     held_since: Since,
@@ -34,9 +36,12 @@ impl RecordCounts {
         let by_date = record.as_ref().and_then(|it| content.metadata.dates.oldest_hold(it.wall));
         let oldest_hold = granted_at.min().map(|at| now.since(at)).max(by_date);
         let written_at = since(snapshot.seen_at) - micros(snapshot.age);
+        let waiters = count(content.state.ids().count()) - grants;
+        let uncounted = content.state.tickets().iter().filter(|it| it.is_uncounted_waiter());
         RecordCounts {
             grants,
-            waiters: count(content.state.ids().count()) - grants,
+            waiters,
+            counted_waiters: waiters - count(uncounted.count()),
             has_job: content.state.job().is_some() || content.state.has_run(),
             held_since: written_at - micros(oldest_hold.unwrap_or_default()),
             waiting_since: content
@@ -52,7 +57,7 @@ impl RecordCounts {
 
     /// 0 if all are standbys.
     pub(crate) fn waiters(&self) -> usize {
-        self.waiting_since.map_or(0, |_| self.waiters as usize)
+        self.waiting_since.map_or(0, |_| self.counted_waiters as usize)
     }
 }
 
@@ -72,7 +77,8 @@ pub(crate) struct Counts {
 impl Counts {
     pub(crate) fn update(&mut self, name: &LockName, before: &RecordCounts, after: &RecordCounts) {
         self.grants = self.grants + after.grants as usize - before.grants as usize;
-        self.waiters = self.waiters + after.waiters as usize - before.waiters as usize;
+        self.waiters =
+            self.waiters + after.counted_waiters as usize - before.counted_waiters as usize;
         match after.waiters {
             0 => self.queues.remove(name),
             waiters => self.queues.insert(name.clone(), waiters),

@@ -190,7 +190,8 @@ impl StressTest {
         };
         let request = request.clone();
         let names = vec![asked.wants[0].name.clone()];
-        let cancel = Cancel { caller: caller(), names, session, request };
+        let cancel =
+            Cancel { caller: caller(), names, session, request, attributes: Default::default() };
         drop(self.coordinator().submit(Command::Cancel(Box::new(cancel))).await);
     }
 

@@ -68,6 +68,7 @@ fn cancel(lock: &str, random: u32) -> Command {
         names: vec![name(lock)],
         session: None,
         request: RequestId::new(format!("request-{random}")).unwrap(),
+        attributes: Default::default(),
     }))
 }
 

@@ -156,7 +156,13 @@ fn release_by_request_id_keeps_the_next_run_away() {
             let RequestName::Client(request) = start_as_earlier_client(&mut server)?.request else {
                 return None;
             };
-            let cancel = Cancel { caller: caller(), names: vec![name()], session: None, request };
+            let cancel = Cancel {
+                caller: caller(),
+                names: vec![name()],
+                session: None,
+                request,
+                attributes: Default::default(),
+            };
             Some(server.apply(None, Command::Cancel(Box::new(cancel))))
         };
         assert_eq!((0..3).filter_map(run).count(), runs);

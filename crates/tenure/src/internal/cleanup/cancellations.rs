@@ -25,11 +25,16 @@ pub(super) struct Uncancelled {
 pub(super) async fn send(client: &Client, requests: Vec<AbandonedRequest>) -> Uncancelled {
     let (mut rest, mut sessions) = (Uncancelled::default(), BTreeMap::new());
     for request in requests {
-        let session = request.give_up_at.session().filter(|it| !client.is_ending(it));
+        // The end of the session would cancel it, too, but as given up.
+        let is_superseded = request.is_superseded();
+        let session =
+            request.give_up_at.session().filter(|it| is_superseded || !client.is_ending(it));
         match session.map(|session| session.handle) {
-            Some(handle) => {
-                sessions.entry(handle.id).or_insert((handle, Vec::new())).1.push(request)
-            }
+            Some(handle) => sessions
+                .entry((handle.id, is_superseded))
+                .or_insert((handle, Vec::new()))
+                .1
+                .push(request),
             None => rest.alone.push(request),
         }
     }
@@ -50,8 +55,10 @@ async fn send_batch(
     batch: &[AbandonedRequest],
 ) -> Uncancelled {
     let entry = |it: &AbandonedRequest| ReleaseRequest { session: None, ..it.release_request() };
-    let call = ReleaseInSession { session, requests: batch.iter().map(entry).collect() };
-    if batch.len() > 1
+    let is_superseded = batch.iter().all(AbandonedRequest::is_superseded);
+    let call =
+        ReleaseInSession { session, requests: batch.iter().map(entry).collect(), is_superseded };
+    if (batch.len() > 1 || is_superseded)
         && let Ok(answer) = client.send(&call).await
         && answer.results.len() == batch.len()
     {

@@ -10,6 +10,7 @@ use crate::internal::Namespace;
 use crate::internal::acquire::backlog::Batches;
 use crate::internal::cleanup::{self, Cleanup};
 use crate::internal::inline::InlineCalls;
+use crate::internal::pool::turns::Turns;
 use crate::internal::random::UniqueNames;
 use crate::internal::router::Router;
 use crate::internal::weak_list::WeakList;
@@ -32,6 +33,7 @@ impl Client {
             inline_calls: InlineCalls::default(),
             work: Arc::default(),
             batches: Batches::default(),
+            pool_turns: Turns::default(),
             #[cfg(feature = "testing")]
             faults: Default::default(),
             router,
