@@ -2,19 +2,20 @@
 
 pub(crate) mod cache;
 mod comparison;
+mod second_search;
 pub(crate) mod several;
 pub(crate) mod stored;
 mod views;
 pub(crate) mod worker;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
+use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tenure_core::{
-    Command, LockName, RecordState, Refusal, SessionId, SubmitError, Target, Unready,
+    Command, LockName, RecordState, Refusal, SessionId, SubmitError, Target, TicketId, Unready,
 };
 use tokio::sync::oneshot;
 
@@ -36,6 +37,9 @@ use crate::timers::Timers;
 /// Locks that a program without a server keeps in memory before it forgets idle ones.
 const ENTRIES_MAX: usize = 10_000;
 
+/// Waits until all writes that were acknowledged before have been observed. False: that has failed, or the driver cannot tell.
+pub(crate) type CatchUp = Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
+
 /// The locks that this coordinator knows. [`Coordinator`](crate::coordinator::Coordinator) defines the order of the
 /// mutexes.
 pub(crate) struct Locks {
@@ -49,6 +53,8 @@ pub(crate) struct Locks {
     /// The number of the last resync.
     resync: AtomicU32,
     planned: Mutex<PlannedStates>,
+    /// Set at the start, once there is a watcher.
+    pub(crate) catch_up: OnceLock<CatchUp>,
 }
 
 impl Locks {
@@ -62,6 +68,7 @@ impl Locks {
             cached: Timers::default(),
             resync: AtomicU32::new(0),
             planned: Mutex::default(),
+            catch_up: OnceLock::new(),
         }
     }
 
@@ -172,12 +179,18 @@ impl Locks {
         command: Command,
         step: Option<MultiLockStep>,
     ) -> Result<Reply, SubmitError> {
-        self.submit_in(self.flow_of(&command), name, command, step).await
+        let flow = self.flow_of(&command);
+        let delay_max = Self::reply_delay_max(&command, step.as_ref());
+        let reply = self.submit_in(flow.clone(), name, command, step, None).await?;
+        Ok(match reply.outcome.is_some() && self.context.scope == Scope::All {
+            true => Box::pin(self.search_again(flow, name, reply, delay_max)).await,
+            false => reply,
+        })
     }
 
     /// Makes the worker look at the record and at all its sessions.
     async fn tick(self: &Arc<Self>, flow: Flow, name: &LockName) -> Result<Reply, SubmitError> {
-        self.submit_in(flow, name, Command::Tick, None).await
+        self.submit_in(flow, name, Command::Tick, None, None).await
     }
 
     async fn submit_in(
@@ -186,6 +199,7 @@ impl Locks {
         name: &LockName,
         command: Command,
         step: Option<MultiLockStep>,
+        suspect: Option<TicketId>,
     ) -> Result<Reply, SubmitError> {
         let received_at = self.context.now();
         // Not left to the worker: all clients of the lock would wait for this session's record.
@@ -201,7 +215,7 @@ impl Locks {
             }
         }
         let (sender, receiver) = oneshot::channel();
-        let pending = PendingCommand { command, step, received_at, reply: Some(sender) };
+        let pending = PendingCommand { command, step, suspect, received_at, reply: Some(sender) };
         let (entry, is_accepted) = self.update(name, |state| state.accept(flow, pending));
         if !is_accepted {
             self.context.reached.count("lock_commands", PENDING_MAX);

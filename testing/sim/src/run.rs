@@ -147,9 +147,11 @@ impl RunState {
                 self.checker.expect_jobs((0..self.scopes.len()).map(clock).collect(), behind);
             }
             WorkloadKind::NestedLocks => {
+                let servers = (0..self.scopes.len()).filter(|n| self.scopes[*n] == Scope::All);
+                let servers = servers.map(|n| self.deployment.server(n).lock().node.id()).collect();
                 self.checker.expect_deadlocks(match (self.factory.cluster(), self.drawn.level) {
                     (Some(_), _) => Detection::Complete,
-                    (None, FaultLevel::None) => Detection::AtOneServer,
+                    (None, FaultLevel::None) => Detection::AtServers(servers),
                     (None, _) => Detection::Optional,
                 });
             }

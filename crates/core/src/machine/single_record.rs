@@ -269,6 +269,14 @@ impl Machine {
         }
     }
 
+    /// Cancels a ticket or upgrade if it still waits. Unlike [`Self::undo`], this remembers the request: its client may
+    /// have been told that it waits, and a comparison would report a lost write.
+    pub fn cancel_wait(&mut self, id: TicketId) {
+        if self.is_granted(id) == Some(false) {
+            self.abandon(id);
+        }
+    }
+
     /// Extends the grace period of a ticket, because a client waits for its result.
     pub fn extend_grace(&mut self, ticket: TicketId, until: Time) {
         if self.has_ticket(ticket) {

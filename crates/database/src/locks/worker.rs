@@ -19,7 +19,8 @@ use futures::future::join_all;
 use tenure_core::job::JobAction;
 use tenure_core::{
     Acquire, Answer, Command, DeniedBy, Life, LockName, RecordCycle, RecordState, RecordTicket,
-    Refusal, SessionHandle, SessionId, Settled, SubmitError, Target, Unready, limits,
+    Refusal, SessionHandle, SessionId, Settled, SubmitError, Target, TicketId, Unready,
+    cycle_in_records, limits,
 };
 use tenure_runtime::Moment;
 
@@ -73,6 +74,22 @@ impl CommandBatch {
         for mut pending in self.pending.extract_if(.., is_late) {
             pending.fail(SubmitError::Unavailable(Unready::Overloaded));
         }
+    }
+
+    /// The new and the suspected waits, with the indexes of their commands.
+    fn waits_to_search(
+        &self,
+        before: &RecordState,
+        decision: &BatchResult,
+    ) -> Vec<(usize, TicketId)> {
+        // A database that has lost writes gives the ticket of a listener to another request.
+        let is_unsettled = |id: &TicketId| decision.settled.iter().all(|(it, _)| it.ticket != *id);
+        let wait = |(pending, answer): (&PendingCommand, &Answer)| match answer {
+            Answer::Queued(queued) => Some(queued.ticket).filter(|id| !before.has_id(*id)),
+            _ => pending.suspect.filter(|id| before.has_id(*id)).filter(is_unsettled),
+        };
+        let waits = self.pending.iter().zip(&decision.answers).map(wait);
+        waits.enumerate().filter_map(|(index, id)| Some((index, id?))).collect()
     }
 
     fn has_renewal(&self) -> bool {
@@ -211,7 +228,7 @@ impl Locks {
         let renewed = renewed_sessions(&snapshot.content.state, &input);
         // The validity of grants counts from here, before the write begins.
         let at = self.context.now();
-        let (decision, locks_of_cycles) = self.decide(entry, &snapshot, &input, at);
+        let (decision, locks_of_cycles) = self.decide(entry, batch, &snapshot, &input, at);
         if !batch.checks_all_sessions && lacks_sessions(&snapshot.content.state, &input, &decision)
         {
             batch.checks_all_sessions = true;
@@ -271,11 +288,12 @@ impl Locks {
         Ok(!reported.is_empty())
     }
 
-    /// Applies the rules. A request that would cause a deadlock does not wait and is refused with the cycle. Also returns
-    /// the [locks](RecordCycle::locks) on which these refusals depend.
+    /// Applies the rules. A new or [suspected](PendingCommand::suspect) wait in a deadlock is refused with the cycle. Also
+    /// returns the [locks](RecordCycle::locks) on which these refusals depend.
     fn decide(
         self: &Arc<Self>,
         entry: &LockEntry,
+        batch: &CommandBatch,
         snapshot: &RecordSnapshot,
         input: &BatchInput,
         at: Moment,
@@ -293,27 +311,36 @@ impl Locks {
             decision
         };
         let decision = apply(input);
-        if !decision.answers.iter().any(|answer| matches!(answer, Answer::Queued(_))) {
+        let waits = batch.waits_to_search(&snapshot.content.state, &decision);
+        if !decision.answers.iter().any(|it| matches!(it, Answer::Queued(_))) && waits.is_empty() {
             return (decision, BTreeSet::new());
         }
         // One search after the other, so that of two requests which would wait for each other the second is refused.
         let mut planned = self.planned.lock();
         planned.insert(entry.name.clone(), (snapshot.expected, decision.content.state.clone()));
         let records = PlannedRecords { locks: self, planned: &planned };
-        let cycles = records.cycles(&entry.name, &snapshot.content.state, &decision.answers);
+        let cycle_of =
+            |(index, id)| Some((index, id, cycle_in_records(&records, &entry.name, id)?));
+        let cycles = Vec::from_iter(waits.into_iter().filter_map(cycle_of));
         if cycles.is_empty() {
             return (decision, BTreeSet::new());
         }
         let mut input = input.clone();
-        for index in cycles.keys() {
+        for (index, ticket, found) in &cycles {
             input.commands[*index] = Command::Tick;
+            if batch.pending[*index].suspect.is_some() {
+                input.deadlocks.insert(*ticket, found.cycle.clone());
+            }
         }
         let mut decision = apply(&input);
         planned.insert(entry.name.clone(), (snapshot.expected, decision.content.state.clone()));
         let mut locks_of_cycles = BTreeSet::new();
-        for (index, RecordCycle { cycle, locks }) in cycles {
+        for (index, ticket, RecordCycle { cycle, locks }) in cycles {
             locks_of_cycles.extend(locks);
-            decision.answers[index] = Answer::Refused(Box::new(Refusal::Deadlock(cycle)));
+            // The removal of one suspect can grant the lock to another.
+            if !(input.deadlocks.contains_key(&ticket) && decision.content.state.has_id(ticket)) {
+                decision.answers[index] = Answer::Refused(Box::new(Refusal::Deadlock(cycle)));
+            }
         }
         (decision, locks_of_cycles)
     }

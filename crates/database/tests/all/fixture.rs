@@ -24,7 +24,7 @@ pub(crate) const WAIT_MAX: Duration = Duration::from_secs(120);
 /// The interval between two checks of a condition.
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-struct Latency;
+struct Latency(Duration);
 
 impl Interceptor for Latency {
     async fn execute<T: Send, F: Future<Output = Result<T, StoreError>> + Send>(
@@ -33,14 +33,18 @@ impl Interceptor for Latency {
         send: impl Fn() -> F + Send,
     ) -> Result<T, StoreError> {
         // Paused clock.
-        tokio::time::sleep(LATENCY).await;
+        tokio::time::sleep(self.0).await;
         send().await
     }
 }
 
 /// A store in memory, for tests on the paused clock.
 pub(crate) fn store() -> Arc<dyn Store> {
-    intercept(Arc::new(Memory::new()), Arc::new(Latency))
+    store_with_latency(LATENCY)
+}
+
+pub(crate) fn store_with_latency(latency: Duration) -> Arc<dyn Store> {
+    intercept(Arc::new(Memory::new()), Arc::new(Latency(latency)))
 }
 
 /// A coordinator on the clock of tokio.

@@ -12,6 +12,7 @@ mod checkpoints;
 mod counted_store;
 #[cfg(feature = "databases")]
 mod databases;
+mod deadlocks;
 mod delays;
 mod faulty_store;
 mod fixture;

@@ -10,12 +10,12 @@ use crate::counted_store::{CountedStore, Watches};
 use crate::fixture::*;
 use crate::format_versions::start_with;
 
-fn under(outer: &Granted, lock: &str) -> Acquire {
+pub(crate) fn under(outer: &Granted, lock: &str) -> Acquire {
     Acquire { under: outer.lease.map(|lease| lease.hash()), ..lasting(lock, LONG) }
 }
 
 /// Two coordinators, and the store that controls the watch of the second.
-async fn two_coordinators() -> (Database, Database, Arc<CountedStore>) {
+pub(crate) async fn two_coordinators() -> (Database, Database, Arc<CountedStore>) {
     let store = store();
     let counted = Arc::new(CountedStore::new(&store));
     let second: Arc<dyn Store> = counted.clone();

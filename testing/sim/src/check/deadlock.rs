@@ -16,12 +16,12 @@ const CYCLE_DURATION_MAX: u64 = 1_000_000;
 const DEADLOCKS: &str = "deadlocks";
 
 /// Which deadlocks a backend must find.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Detection {
     /// All: the log.
     Complete,
-    /// Those whose requests have all reached the same server: a database without faults.
-    AtOneServer,
+    /// Those whose requests have all reached the same process, or only these servers: a database without faults.
+    AtServers(BTreeSet<NodeId>),
     /// None: over a database, a late write can close a cycle.
     Optional,
 }
@@ -129,9 +129,10 @@ impl Deadlocks {
 
     fn must_be_refused(&self, owner: &str) -> bool {
         let servers = &self.requests[owner].servers;
-        let is_known = |it: &NestedRequest| match self.detection {
+        let is_known = |it: &NestedRequest| match &self.detection {
             Detection::Complete => !it.may_lack_outer,
-            Detection::AtOneServer => servers.len() == 1 && it.servers == *servers,
+            Detection::AtServers(all) if servers.is_subset(all) => it.servers.is_subset(all),
+            Detection::AtServers(_) => servers.len() == 1 && it.servers == *servers,
             Detection::Optional => false,
         };
         let holds = &|it: &NestedRequest| it.held_until == u64::MAX && is_known(it);

@@ -125,11 +125,19 @@ impl Host for RequestHost {
             return self.deployment.checker.lost_write_reported(&format!("{lost:?}"));
         }
         let subject = self.subject.lock().clone();
-        if let (CountedEvent::Granted(granted), Subject::Queued { owner, waited }) =
-            (event, subject)
-        {
-            self.log(|| format!("answers {granted:?}"));
-            self.report_grant(&owner, granted, granted.waited.saturating_sub(waited));
+        let Subject::Queued { owner, waited } = subject else { return };
+        match event {
+            CountedEvent::Granted(granted) => {
+                self.log(|| format!("answers {granted:?}"));
+                self.report_grant(&owner, granted, granted.waited.saturating_sub(waited));
+            }
+            CountedEvent::NotGranted(_, refusal @ Refusal::Deadlock(_)) => {
+                self.log(|| format!("answers {refusal:?}"));
+                // An earlier attempt of the request may have begun the search.
+                let queued_at = self.arrived.saturating_sub(sure(waited));
+                self.deployment.checker.check_deadlocks(|it, _| it.refused(&owner, queued_at));
+            }
+            _ => {}
         }
     }
 }

@@ -48,6 +48,19 @@ pub trait KnownRecords {
             |it: &RecordTicket| self.grant(it.outer_lease().filter(|lease| seen.insert(*lease))?);
         std::iter::successors(outer(ticket), |(_, ticket)| outer(ticket)).collect()
     }
+
+    /// Whether a ticket or upgrade still waits, and its owner holds a lock or runs under one. No other wait can close a cycle.
+    fn holds_and_waits(&self, name: &LockName, waiting: TicketId) -> bool {
+        let state = self.state(name);
+        let Some(ticket) = state.ticket_behind(waiting) else { return false };
+        let is_own_grant = |it: &RecordTicket| it.is_granted() && it.owner() == ticket.owner();
+        let has_grant = |name: &LockName| self.state(name).tickets.iter().any(is_own_grant);
+        // The lock has been granted since, to this request or to an earlier one of its owner.
+        if ticket.id == waiting && has_grant(name) {
+            return false;
+        }
+        ticket.outer_lease().is_some() || self.locks_of(ticket.owner()).iter().any(has_grant)
+    }
 }
 
 /// A deadlock, unless one of the records is outdated.
@@ -59,22 +72,22 @@ pub struct RecordCycle {
     pub locks: BTreeSet<LockName>,
 }
 
-/// The deadlock that a new waiter or upgrade of this lock has caused.
+/// The deadlock of a waiter or upgrade of this lock.
 pub fn cycle_in_records(
     records: &dyn KnownRecords,
     name: &LockName,
     waiting: TicketId,
 ) -> Option<RecordCycle> {
-    let ticket = records.state(name).ticket_behind(waiting)?.clone();
-    let is_own_grant = |it: &RecordTicket| it.is_granted() && it.owner() == ticket.owner();
-    let has_grant = |name: &LockName| records.state(name).tickets.iter().any(is_own_grant);
-    let (outer_locks, outer): (BTreeSet<_>, Vec<_>) =
-        records.outer_grants(&ticket).into_iter().unzip();
-    if outer.is_empty() && !records.locks_of(ticket.owner()).iter().any(has_grant) {
+    if !records.holds_and_waits(name, waiting) {
         return None;
     }
+    let ticket = records.state(name).ticket_behind(waiting)?.clone();
+    let (outer_locks, outer): (BTreeSet<_>, Vec<_>) =
+        records.outer_grants(&ticket).into_iter().unzip();
     let graph =
         RecordGraph { records, indexed: RefCell::default(), outer_locks: outer_locks.into() };
+    // The record may have changed since the reads above.
+    graph.record(name).state.ticket_behind(waiting)?;
     let owners = Vec::from_iter(outer.iter().chain([&ticket]).map(RecordTicket::owner));
     let cycle = find_cycle(&graph, &owners, graph.wait_of(&(name.clone(), waiting)))?;
     let mut locks = graph.outer_locks.into_inner();

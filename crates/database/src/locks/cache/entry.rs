@@ -37,6 +37,8 @@ pub(crate) struct PendingCommand {
     pub(crate) command: Command,
     /// Set if the command is a step of a multi-lock request.
     pub(crate) step: Option<MultiLockStep>,
+    /// A waiting ticket or upgrade to remove if it is in a deadlock. The command is a tick, which is then refused.
+    pub(crate) suspect: Option<TicketId>,
     pub(crate) received_at: Moment,
     /// `None`: the caller has received an error and waits no longer.
     pub(crate) reply: Option<oneshot::Sender<Result<Reply, SubmitError>>>,

@@ -1,12 +1,9 @@
-//! Gives the records that are observed here to the [search for deadlocks](cycle_in_records).
+//! Gives the records that are observed here to the [search for deadlocks](tenure_core::cycle_in_records).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use tenure_core::{
-    Acquire, Answer, KnownRecords, LockName, RecordCycle, RecordState, SubmitError, TicketGroup,
-    cycle_in_records,
-};
+use tenure_core::{Acquire, KnownRecords, LockName, RecordState, SubmitError, TicketGroup};
 use tenure_runtime::Moment;
 use tenure_store::Expected;
 
@@ -22,24 +19,6 @@ pub(crate) type PlannedStates = BTreeMap<LockName, (Expected, Arc<RecordState>)>
 pub(crate) struct PlannedRecords<'a> {
     pub(crate) locks: &'a Locks,
     pub(crate) planned: &'a PlannedStates,
-}
-
-impl PlannedRecords<'_> {
-    /// The deadlocks of waits that are new in a record, by the indexes of their answers.
-    pub(crate) fn cycles(
-        &self,
-        name: &LockName,
-        before: &RecordState,
-        answers: &[Answer],
-    ) -> BTreeMap<usize, RecordCycle> {
-        let cycle = |answer: &Answer| match answer {
-            Answer::Queued(it) if !before.has_id(it.ticket) => {
-                cycle_in_records(self, name, it.ticket)
-            }
-            _ => None,
-        };
-        answers.iter().enumerate().filter_map(|(index, it)| Some((index, cycle(it)?))).collect()
-    }
 }
 
 impl KnownRecords for PlannedRecords<'_> {

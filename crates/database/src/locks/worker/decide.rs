@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
-    Acquire, Answer, Batch, Change, Command, Deadline, Ended, LeaseRecord, Life, Machine, Refusal,
-    SessionEnd, Settled, TicketId, Time, WallTime, limits,
+    Acquire, Answer, Batch, Change, Command, Cycle, Deadline, Ended, LeaseRecord, Life, Machine,
+    Refusal, SessionEnd, Settled, TicketId, Time, WallTime, limits,
 };
 use tenure_runtime::Moment;
 
@@ -53,6 +53,8 @@ pub(crate) struct BatchInput {
     pub(crate) extend_grace: bool,
     /// Queue positions that expired during an outage of the database. They could not be extended, and get more time.
     pub(crate) overdue_waiters: Vec<TicketId>,
+    /// Stored waits that are refused, with their cycles.
+    pub(crate) deadlocks: BTreeMap<TicketId, Cycle>,
 }
 
 impl BatchInput {
@@ -127,6 +129,7 @@ pub(crate) fn decide(
         }
     }
     machine.resume_queue();
+    input.deadlocks.keys().for_each(|ticket| machine.cancel_wait(*ticket));
     metadata.undo(machine, &input.steps);
     metadata.admit_later_parts(machine, &input.commands, &input.steps);
     let commands = input.commands.iter();
@@ -137,7 +140,7 @@ pub(crate) fn decide(
     metadata.record_steps(machine, &input.steps, &second.answers);
     let settled: Vec<(TicketId, Settled)> =
         first.settled.into_iter().chain(second.settled).collect();
-    let mut settled = settle(machine, &input.listeners, &settled);
+    let mut settled = settle(machine, input, &settled);
     let mut answers = second.answers;
     let lease_of_queued = |answer: &Answer| match answer {
         Answer::Queued(queued) => Some((queued.ticket, machine.lease_of_waiter(queued.ticket)?)),
@@ -211,19 +214,21 @@ pub(crate) fn acquire_of(command: &Command) -> Option<&Acquire> {
 /// Finds the results of listeners that no longer wait.
 fn settle(
     machine: &mut Machine,
-    listeners: &[Listener],
+    input: &BatchInput,
     results: &[(TicketId, Settled)],
 ) -> ListenerResults {
     let mut settled = Vec::new();
-    for listener in listeners {
+    for listener in &input.listeners {
         let ticket = listener.ticket;
         let is_stored = machine.lease_of_waiter(ticket) == listener.lease;
         if is_stored && machine.is_granted(ticket) == Some(false) {
             continue;
         }
-        let outcome = match is_stored.then(|| machine.collect(ticket)).flatten() {
-            Some(granted) => Settled::Granted(Box::new(granted)),
-            None => refusal_for(machine, listener, results),
+        let granted = is_stored.then(|| machine.collect(ticket)).flatten();
+        let outcome = match (granted, input.deadlocks.get(&ticket)) {
+            (Some(granted), _) => Settled::Granted(Box::new(granted)),
+            (None, Some(cycle)) => Settled::Refused(Box::new(Refusal::Deadlock(cycle.clone()))),
+            (None, None) => refusal_for(machine, listener, results),
         };
         settled.push((listener.clone(), outcome));
     }

@@ -1,5 +1,7 @@
 //! Collects what a batch must apply to a record besides the commands.
 
+use std::collections::BTreeMap;
+
 use tenure_core::{Acquire, Command, Deadline, Life, RecordState, SubmitError, TicketId, Usage};
 
 use crate::injected_bug::InjectedBug;
@@ -60,6 +62,7 @@ impl Locks {
             listeners,
             extend_grace: batch.extend_grace,
             overdue_waiters,
+            deadlocks: BTreeMap::new(),
         })
     }
 

@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_core::{LockName, Queued, Settled, SubmitError, Superseded, TicketId};
+use tenure_core::{LockName, Queued, Refusal, Settled, SubmitError, Superseded, TicketId};
 use tokio::sync::oneshot;
 
 use crate::locks::Locks;
@@ -103,6 +103,23 @@ impl Outcome {
                 WaitTarget::Several(progress) => progress.queue_position(&locks).await,
             }
         }
+    }
+
+    /// Waits until the request is settled, and returns the refusal if it is a deadlock. The outcome still resolves. If it
+    /// is dropped meanwhile, a client that chose the request id can return.
+    pub(crate) async fn peek_deadlock(&mut self) -> Option<Refusal> {
+        self.may_return = matches!(self.target, WaitTarget::Lock { is_named: true, .. });
+        let result = self.receiver.as_mut()?.await;
+        self.receiver = None;
+        let settled = result.ok()?;
+        let deadlock = match &settled {
+            Ok(Settled::Refused(it)) if matches!(**it, Refusal::Deadlock(_)) => Some(*it.clone()),
+            _ => None,
+        };
+        let (sender, receiver) = oneshot::channel();
+        drop(sender.send(settled));
+        self.receiver = Some(receiver);
+        deadlock
     }
 
     /// Discards a grant of which no time is left. It is released if the client has no request id to return with. Only
