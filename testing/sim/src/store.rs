@@ -266,6 +266,11 @@ impl Store for SimStore {
         self.faults().batch_keys_max
     }
 
+    /// As in the SQL databases, which also have no counter for all keys.
+    fn skips_locked_rows(&self) -> bool {
+        self.faults().counts_per_key && self.batch_keys_max() > 1
+    }
+
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
         self.0.world.count("batches of reads");
         let keys = self.skip_some(keys, |key| key).into_iter();
