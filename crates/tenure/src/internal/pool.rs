@@ -54,7 +54,7 @@ pub(crate) fn acquire_any(
         return Box::pin(call.run_without_waiting());
     }
     // Outside of the future, so that the order in the queues is that of the calls.
-    let turn = Turn::last(call.client.clone(), call.members[0].clone());
+    let turn = Turn::last(call.client.pool_turns.clone(), call.members[0].clone());
     Box::pin(call.run(turn))
 }
 
