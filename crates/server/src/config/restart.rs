@@ -48,6 +48,12 @@ impl Config {
             "redis.sentinel": redis.sentinel,
             "redis.advertise": redis.advertise,
         }));
+        names.extend(self.differing_in_optional_sections(fresh));
+        names
+    }
+
+    fn differing_in_optional_sections(&self, fresh: &Config) -> Vec<&'static str> {
+        let mut names = Vec::new();
         match (&self.tls, &fresh.tls) {
             (Some(old), Some(new)) => names.extend(differing!(old, new, {
                 "tls.cert": cert,

@@ -120,7 +120,7 @@ async fn an_open_response_ends_when_its_key_expires_or_loses_a_role() {
 #[tokio::test]
 async fn prefixes_of_a_stored_key_are_prepared_once_however_many_they_are() {
     let keys = keys(vec![]);
-    let prefixes = (0..30_000).map(|number| Prefix::new(&format!("a/{number}/")).unwrap());
+    let prefixes = (0..30_000).map(|number| Prefix::new(format!("a/{number}/")).unwrap());
     let mut key = KeyRecord { prefixes: prefixes.collect(), ..record("ci", "secret") };
     let read = |key: &KeyRecord| {
         keys.replace_run_time(vec![key.clone()]);

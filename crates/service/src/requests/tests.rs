@@ -110,7 +110,7 @@ async fn share(service: &Service, names: &[LockName], holders: usize) {
     let locks = Some(names.iter().cloned().map(wanted).collect());
     let request = AcquireRequest { locks, ..AcquireRequest::default() };
     for _ in 0..holders {
-        service.acquire(&operator(), request.clone()).await.unwrap();
+        service.acquire(&operator(), request.clone()).await.expect("it is granted");
     }
 }
 

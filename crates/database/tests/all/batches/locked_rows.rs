@@ -39,7 +39,7 @@ fn renewal(grant: &Granted) -> Command {
 }
 
 fn row_write(number: usize, condition: Condition) -> Command {
-    let key = RowKey::new(&number.to_string()).unwrap();
+    let key = RowKey::new(number.to_string()).unwrap();
     Command::WriteRow(Box::new(WriteRow {
         caller: caller(),
         name: RowName::new(TableName::new("t").unwrap(), key).unwrap(),
