@@ -39,6 +39,8 @@ use crate::watchdog::{
 };
 use foreground::Foreground;
 
+/// The exit status of `timeout` for a command that it has stopped.
+const TIME_LIMIT_STATUS: u8 = 124;
 /// How often the validity of the grant is checked.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const CHECK_INTERVAL_MAX: Duration = Duration::from_millis(250);
@@ -502,7 +504,10 @@ impl Supervisor<'_> {
                 "{name}: command stopped at its time limit (--at-most)"
             ));
         }
+        // A job records that it was stopped, but a script has only the status to learn that.
+        let is_cut_off = self.is_terminated && self.task.job.is_none();
         exit_status(ended)
+            .map(|status| if status == 0 && is_cut_off { TIME_LIMIT_STATUS } else { status })
     }
 }
 

@@ -81,6 +81,9 @@ fn lock_stops_the_command_after_at_most() {
     let server = Server::start();
     let done = run(&mut tenure(&server, "lock a --at-most 0.3 -- sleep 600"));
     assert!(done.code == 143 && done.stderr.contains("--at-most"), "{}", done.stderr);
+    let stops_cleanly = "trap 'exit 0' TERM; sleep 600 & wait";
+    let done = run(&mut server.tenure(["lock", "a", "--at-most=2", "-c", stops_cleanly]));
+    assert_eq!(done.code, 124, "{}", done.stderr);
     server.stdout_of(&["lock", "-n", "a", "--at-most", "1h", "--", "true"]);
 }
 
