@@ -20,7 +20,7 @@ use tenure_core::{RowView, RowsPage, TableName, Topic, has_prefix_in};
 
 use crate::requests::page_limit;
 use crate::{Error, Identity, Service, visible_prefixes};
-pub use intake::has_given_up;
+pub use intake::{has_given_up, without_takeovers};
 use intake::{is_redis_expiry, minute_of};
 pub use recorder::IncidentRecorder;
 

@@ -65,7 +65,7 @@ pub use host::{CountedEvent, Host, LostWrite, LostWriteKind};
 pub use identity::{
     Forbidden, Identity, Limited, Needs, NotIdentified, Unauthenticated, role_name, role_named,
 };
-pub use incidents::{IncidentRecorder, has_given_up};
+pub use incidents::{IncidentRecorder, has_given_up, without_takeovers};
 pub use jobs::{Calendar, JobStatus};
 pub use key_prefixes::KeyPrefixes;
 pub use messages::{INTERNAL_TOPIC_PREFIX, Listener, Messages};

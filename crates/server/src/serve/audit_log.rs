@@ -30,7 +30,7 @@ pub(super) enum AuditEvent {
 pub(super) fn events_of(changes: &[Change], slow: Duration) -> Vec<AuditEvent> {
     let mut events = Vec::new();
     let mut freed: HashMap<&LockName, &LockChange> = HashMap::new();
-    for change in changes {
+    for change in tenure_service::without_takeovers(changes) {
         let change = match change {
             Change::Lock(change) => change,
             Change::SessionEnded { id, reason, .. } => {
@@ -212,6 +212,14 @@ mod tests {
             events_of(&[change], Duration::ZERO).len()
         };
         assert_eq!((logged(false), logged(true)), (0, 1));
+    }
+
+    #[test]
+    fn a_hand_over_does_not_repeat_a_slow_wait() {
+        let changes =
+            [Action::Granted, Action::HandedOver, Action::Granted].map(|it| change(it, "a", 9));
+        let events = events_of(&changes, Duration::ZERO);
+        assert!(matches!(events[..], [AuditEvent::SlowWait(..)]), "{events:?}");
     }
 
     #[test]

@@ -1,11 +1,13 @@
 //! Decides which changes are incidents, merges repeats, and bounds their rate. Each kind has its own bounds, so that waits
 //! never displace a break, and API keys share them.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use tenure_api::{ActionName, Incident, IncidentKind};
-use tenure_core::{Action, KeyName, LockChange, LockName, Note, RunEnd, Share, WallTime, marks};
+use tenure_core::{
+    Action, Change, KeyName, LockChange, LockName, Note, RunEnd, Share, WallTime, marks,
+};
 
 use super::runs::is_failed_run;
 use crate::key_prefixes::KeyPrefixes;
@@ -31,6 +33,19 @@ const MINUTE_MILLIS: u64 = 60_000;
 /// Whether a request has waited, and left the queue without the lock.
 pub fn has_given_up(change: &LockChange) -> bool {
     change.is_given_up() && has_waited(change, GIVEN_UP_WAIT_MIN)
+}
+
+/// The changes without the grants that hand-overs have made. Such a grant repeats the wait of the one that it replaces.
+pub fn without_takeovers(changes: &[Change]) -> impl Iterator<Item = &Change> {
+    let mut handed_over = BTreeSet::new();
+    changes.iter().filter(move |change| match change {
+        Change::Lock(lock) if lock.action == Action::HandedOver => {
+            handed_over.insert(&lock.name);
+            true
+        }
+        Change::Lock(lock) if lock.action == Action::Granted => !handed_over.remove(&lock.name),
+        _ => true,
+    })
 }
 
 pub(super) fn kind_of(change: &LockChange, long_wait: Duration) -> Option<IncidentKind> {

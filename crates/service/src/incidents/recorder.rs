@@ -73,7 +73,7 @@ impl IncidentRecorder {
 
     /// Takes the incidents among changes that were just committed. Waits for no I/O.
     pub fn observe(&self, changes: &[Change]) {
-        for change in changes {
+        for change in super::without_takeovers(changes) {
             if let Change::Lock(change) = change
                 && let Some(kind) = kind_of(change, self.long_wait)
                 && !self.kept.is_zero()
