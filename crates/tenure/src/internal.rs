@@ -21,7 +21,7 @@
 //!
 //! A lock passes three stages. [`acquire`] sends one request under one ID until it is answered. The grant then is an
 //! entry in a lease, which [`lease::keeper`] renews until its [`release`]. Whatever a caller drops on the way, answered or
-//! not, goes to [`cleanup`], which releases it in the background. `docs/design/clients.md` has the rules for all this.
+//! not, goes to [`cleanup`], which has it released in the background. `docs/design/clients.md` has the rules for all this.
 //!
 //! A request that waits at a server in a session sends nothing: [`waiters`] passes the news of the session's wait on to
 //! it. Requests and grants are members of [`open_work`], which `close` waits for.

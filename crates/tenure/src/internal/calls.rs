@@ -120,9 +120,6 @@ calls! {
         }
     };
 
-    ReleaseMany(ReleaseRequest) -> Many, |c, b| Ending,
-    HttpCall::post("/v1/release", &c.0), b.service.release_many(&b.identity, c.0);
-
     OpenSession(OpenSessionRequest) -> SessionStart, |c, b| Repeatable,
     HttpCall::post("/v1/sessions", &c.0), b.service.start_session(&b.identity, c.0);
 

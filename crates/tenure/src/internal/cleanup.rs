@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_api::{Code, EndSessionRequest, ReleaseRequest};
-use tenure_core::{Lease, LockName, RequestId, SessionHandle};
+use tenure_core::{LockName, RequestId, SessionHandle};
 use tenure_runtime::Moment;
 use tokio::sync::{mpsc, oneshot};
 
@@ -18,7 +18,6 @@ use super::open_requests::RequestNumber;
 use super::{Client, Failure};
 use crate::error::{Error, Refusal};
 
-mod cancellations;
 pub(crate) mod row;
 pub(crate) mod run;
 pub(crate) mod work;
@@ -54,18 +53,14 @@ pub(crate) enum CleanupTask {
     EndSession(PendingSessionEnd),
     /// Tells the server once that it does not know a session that was still valid.
     ReportLostSession(SessionHandle),
-    /// Notifies the sender when all tasks before this one are done.
+    /// Notifies the sender when all tasks are done.
     Flush(oneshot::Sender<()>),
 }
 
 /// A grant to be released.
 pub(crate) struct PendingRelease {
-    pub(crate) lease: Lease,
-    /// See [`HeldGrant::only_name`].
-    pub(crate) name: Option<LockName>,
-    /// Identifies the release of a re-entrant grant: without it, each repetition would take off another level.
-    pub(crate) request: Option<RequestId>,
-    pub(crate) give_up_at: GiveUpAt,
+    request: ReleaseRequest,
+    give_up_at: GiveUpAt,
     _number: Option<RequestNumber>,
 }
 
@@ -117,13 +112,6 @@ fn must_repeat(give_up_at: &GiveUpAt, failure: Option<&Failure>, now: Moment) ->
     !give_up_at.is_reached(now) && failure.is_some_and(|failure| !failure.is_definitive())
 }
 
-impl PendingRelease {
-    fn release_request(&self) -> ReleaseRequest {
-        let (name, lease, request_id) = (self.name.clone(), Some(self.lease), self.request.clone());
-        ReleaseRequest { name, lease, request_id, ..ReleaseRequest::default() }
-    }
-}
-
 impl PendingSessionEnd {
     /// Makes one attempt, and returns what has to be repeated.
     async fn end(self, client: &Client) -> Option<CleanupTask> {
@@ -157,16 +145,21 @@ impl Cleanup {
 }
 
 impl Client {
+    /// Waits until the cleanup has nothing left to do. `None`: it was not done by the deadline.
+    pub(crate) async fn flush(&self, deadline: Moment) -> Option<()> {
+        let (done, is_done) = oneshot::channel();
+        self.cleanup.add(CleanupTask::Flush(done));
+        self.runtime.until(deadline, is_done).await.map(drop)
+    }
+
     /// Releases a grant in the background.
     pub(crate) fn release_later(&self, grant: &HeldGrant) {
         let give_up_at = match &grant.session {
             Some(session) => GiveUpAt::SessionEnd(session.clone()),
             None => GiveUpAt::after(self.now(), grant.entry.lease.ttl),
         };
-        let (lease, request) = (grant.secret, grant.release_id.clone());
-        let name = grant.only_name.clone();
         let _number = grant.number.lock().take();
-        let release = PendingRelease { lease, name, request, give_up_at, _number };
+        let release = PendingRelease { request: grant.release_request(), give_up_at, _number };
         self.cleanup.add(CleanupTask::Release(release));
     }
 

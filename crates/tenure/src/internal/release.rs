@@ -1,5 +1,4 @@
-//! Releases a grant for its caller. In a session, the first attempt shares a call with the releases that are ready at the
-//! same time. Further attempts go alone, so that a slow lock delays the others only once.
+//! Sends all releases and cancellations. Those of a session that are ready together share a call.
 
 pub(super) mod unsent;
 
@@ -17,23 +16,20 @@ use super::failover::LATE;
 use super::lease::{HeldGrant, SessionState};
 use super::retry::rule::RetryRule;
 use super::{Client, Denied, Failure};
+use unsent::{Entry, Origin};
 
-/// Sends the release until it is answered or the grant is lost.
+/// Releases a grant for its caller, until that is answered or the grant is lost. Only the first attempt shares a call, so
+/// that a slow lock delays the others only once.
 pub(crate) fn release(
     client: Arc<Client>,
     grant: Arc<HeldGrant>,
 ) -> BoxFuture<'static, Result<(), Failure>> {
     Box::pin(async move {
-        let (name, lease, request_id) =
-            (grant.only_name.clone(), Some(grant.secret), grant.release_id.clone());
-        let call = Release(ReleaseRequest { name, lease, request_id, ..ReleaseRequest::default() });
+        let call = Release(grant.release_request());
         let attempts = async {
             client.check_open()?;
-            let first = match grant.session.as_ref().filter(|_| client.is_remote()) {
-                Some(session) => Some(send_with_others(&client, session, call.0.clone()).await),
-                None => None,
-            };
-            client.retry_after(first, &call, RetryRule::Unbounded).await
+            let first = send(&client, grant.session.as_ref(), call.0.clone(), Origin::Caller).await;
+            client.retry_after(Some(first), &call, RetryRule::Unbounded).await
         };
         tokio::select! {
             biased;
@@ -43,13 +39,19 @@ pub(crate) fn release(
     })
 }
 
-async fn send_with_others(
+/// Makes one attempt. With a backend in this process, a shared call would save nothing.
+pub(super) async fn send(
     client: &Arc<Client>,
-    session: &Arc<SessionState>,
+    session: Option<&Arc<SessionState>>,
     request: ReleaseRequest,
+    origin: Origin,
 ) -> Result<Released, Failure> {
+    let Some(session) = session.filter(|_| client.is_remote() || origin == Origin::Superseded)
+    else {
+        return client.send_in_background(&Release(request), LATE).await;
+    };
     let (reply, replied) = oneshot::channel();
-    if session.releases.outbox.add((request, reply)) {
+    if session.releases.outbox.add(Entry { request, origin, reply }) {
         client.runtime.spawn(Box::pin(send_ready(client.clone(), session.clone())));
     }
     replied.await.unwrap_or_else(|_| Err(Failure::closed()))
@@ -57,51 +59,54 @@ async fn send_with_others(
 
 async fn send_ready(client: Arc<Client>, session: Arc<SessionState>) {
     let (mut ready, _permit) = session.releases.outbox.take(&*client.runtime).await;
+    let superseded = ready.extract_if(.., |entry| entry.origin == Origin::Superseded).collect();
     let mut calls = Vec::new();
-    while !ready.is_empty() {
-        let batch = ready.drain(..ready.len().min(ENTRIES_MAX)).collect();
-        calls.push(send_batch(&client, &session, batch));
+    for mut entries in [ready, superseded] {
+        while !entries.is_empty() {
+            let batch = entries.drain(..entries.len().min(ENTRIES_MAX)).collect();
+            calls.push(send_batch(&client, &session, batch));
+        }
     }
     join_all(calls).await;
 }
 
 /// A caller that has left reads no reply: it has passed its release on to the cleanup.
-async fn send_batch(client: &Client, session: &SessionState, batch: Vec<unsent::Entry>) {
-    let (requests, replies): (_, Vec<_>) = batch.into_iter().unzip();
-    let call = ReleaseInSession { session: session.handle, requests, is_superseded: false };
-    if let Some(results) = send_shared(client, session, &call).await {
-        return replies
-            .into_iter()
-            .zip(results)
-            .for_each(|(reply, result)| drop(reply.send(result)));
+async fn send_batch(client: &Client, session: &SessionState, batch: Vec<Entry>) {
+    let is_superseded = batch[0].origin == Origin::Superseded;
+    if (batch.len() == 1 && !is_superseded) || session.releases.lacks_route.load(Relaxed) {
+        join_all(batch.into_iter().map(|entry| send_alone(client, entry))).await;
+        return;
     }
-    let singles = call.requests.into_iter().zip(replies).map(|(request, reply)| async move {
-        drop(reply.send(client.send_in_background(&Release(request), LATE).await));
-    });
-    join_all(singles).await;
-}
-
-/// The result of each entry. `None`: nothing was executed, and each entry needs a call of its own.
-async fn send_shared(
-    client: &Client,
-    session: &SessionState,
-    call: &ReleaseInSession,
-) -> Option<Vec<Result<Released, Failure>>> {
-    let entries = call.requests.len();
-    if entries == 1 || session.releases.lacks_route.load(Relaxed) {
-        return None;
-    }
-    match client.send_in_background(call, LATE).await {
+    let in_session = |entry: &Entry| ReleaseRequest { session: None, ..entry.request.clone() };
+    let requests = batch.iter().map(in_session).collect();
+    let call = ReleaseInSession { session: session.handle, requests, is_superseded };
+    match client.send_in_background(&call, LATE).await {
         Ok(answer) => {
             let mut results = answer.results.into_iter();
-            Some((0..entries).map(|_| into_released(results.next())).collect())
+            batch
+                .into_iter()
+                .for_each(|entry| drop(entry.reply.send(into_released(results.next()))));
         }
-        Err(failure) if failure.is_transient() => Some(vec![Err(failure); entries]),
-        Err(refusal) => {
-            session.releases.lacks_route.fetch_or(refusal.is_unknown_route(), Relaxed);
-            None
+        Err(failure) => {
+            session.releases.lacks_route.fetch_or(failure.is_unknown_route(), Relaxed);
+            join_all(batch.into_iter().map(|entry| replace(client, session, entry, &failure)))
+                .await;
         }
     }
+}
+
+/// Continues with an entry whose shared call has failed, perhaps because a proxy or an older server refuses such calls.
+async fn replace(client: &Client, session: &SessionState, entry: Entry, failure: &Failure) {
+    // A caller goes on alone by itself, and must know if this attempt may have been executed.
+    if entry.origin == Origin::Caller && failure.is_transient() {
+        return drop(entry.reply.send(Err(failure.clone())));
+    }
+    let _permit = session.releases.replacements.acquire().await;
+    send_alone(client, entry).await;
+}
+
+async fn send_alone(client: &Client, entry: Entry) {
+    drop(entry.reply.send(client.send_in_background(&Release(entry.request), LATE).await));
 }
 
 fn into_released(result: Option<ReleaseResult>) -> Result<Released, Failure> {

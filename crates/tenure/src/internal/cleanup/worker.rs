@@ -1,60 +1,125 @@
-//! The task that cleans up. Many releases at once are sent as one call.
+//! The task that cleans up. Its attempts overlap, so a slow lock delays nothing but its own cancellations.
 
+use std::collections::BTreeMap;
+use std::mem::take;
+use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::{Code, CompareRequest, ManyResult, ReleaseRequest};
-use tenure_core::Lease;
-use tokio::sync::mpsc;
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use tenure_api::CompareRequest;
+use tenure_core::LockName;
+use tokio::sync::{mpsc, oneshot};
 
 use super::work::AbandonedWork;
-use super::{CleanupTask, PendingRelease, cancellations, must_repeat};
-use crate::internal::calls::{Release, ReleaseMany};
+use super::{CleanupTask, must_repeat};
 use crate::internal::lease::comparison;
+use crate::internal::release::unsent::Origin;
 use crate::internal::retry::Backoff;
-use crate::internal::{Client, Failure};
+use crate::internal::{Client, release};
 
-/// Most leases in one call.
-const LEASES_MAX: usize = 256;
 /// Most tasks that are taken from the queue at once.
 const NEW_TASKS_MAX: usize = 4096;
-/// Most calls under way at once that release a single thing.
-const CALLS_MAX: usize = 32;
 /// Most uncertain rows that are remembered, with their values. If there are more, the oldest is forgotten.
 const ROWS_MAX: usize = 256;
 
-impl CleanupTask {
-    /// Whether a flush waits for it. It does not wait for begins that may never have been executed: they end with the
-    /// session.
-    fn is_flushed(&self) -> bool {
-        !matches!(self, CleanupTask::FailWork(AbandonedWork::Uncertain(_)))
-    }
+/// Tasks that are attempted together: the cancellations for this lock, or else a single task.
+type Round = (Option<LockName>, Vec<CleanupTask>);
+
+/// The tasks that are not in flight.
+#[derive(Default)]
+struct Backlog {
+    /// For each lock with cancellations in flight, those that wait for them. Otherwise the many waiters of one slow lock
+    /// could take all connections.
+    cancellations: BTreeMap<LockName, Vec<CleanupTask>>,
+    /// They are repeated together, so that they can share calls.
+    failed: Vec<CleanupTask>,
+    flushes: Vec<oneshot::Sender<()>>,
 }
 
 /// Does all tasks that are received. Failed ones are repeated after a delay that does not hold up new ones. The queue
 /// needs no limit: it cannot be longer than what this program held.
-pub(crate) async fn run(client: &Client, mut received: mpsc::UnboundedReceiver<CleanupTask>) {
-    let (mut pending, mut backoff, mut due) = (Vec::new(), Backoff::default(), client.now());
+pub(crate) async fn run(client: &Arc<Client>, mut received: mpsc::UnboundedReceiver<CleanupTask>) {
+    let mut backlog = Backlog::default();
+    let mut in_flight = FuturesUnordered::new();
+    let mut backoff = Backoff::default();
+    let mut due = client.now();
     loop {
         let mut tasks = Vec::new();
-        let is_due = tokio::select! {
+        let has_failed = !backlog.failed.is_empty();
+        tokio::select! {
             biased;
-            () = async { client.runtime.sleep_until(due).await }, if !pending.is_empty() => true,
-            _ = received.recv_many(&mut tasks, NEW_TASKS_MAX) => false,
-        };
-        // A flush waits for earlier tasks that have failed, too.
-        if is_due || tasks.iter().any(|task| matches!(task, CleanupTask::Flush(_))) {
-            pending.append(&mut tasks);
-            std::mem::swap(&mut pending, &mut tasks);
-        }
-        let failed = run_once(client, tasks).await;
-        if !failed.is_empty() {
-            if !is_due {
-                backoff.reset();
+            Some(ended) = in_flight.next() => {
+                tasks = backlog.end(ended);
+                if !has_failed && !backlog.failed.is_empty() {
+                    due = client.now() + backoff.next(Duration::ZERO, client.runtime.random());
+                }
             }
-            due = client.now() + backoff.next(Duration::ZERO, client.runtime.random());
+            () = async { client.runtime.sleep_until(due).await }, if has_failed => {
+                tasks = backlog.take_failed();
+            }
+            _ = received.recv_many(&mut tasks, NEW_TASKS_MAX) => {
+                if !has_failed {
+                    backoff.reset();
+                }
+            }
         }
-        pending.extend(failed);
-        forget_oldest_rows(&mut pending);
+        in_flight.extend(backlog.begin(tasks).into_iter().map(|round| run_round(client, round)));
+        if in_flight.is_empty() {
+            backlog.end_flushes();
+        }
+    }
+}
+
+impl Backlog {
+    /// The rounds that can begin now.
+    fn begin(&mut self, mut tasks: Vec<CleanupTask>) -> Vec<Round> {
+        // The sender of a flush has little time for the delay.
+        if tasks.iter().any(|task| matches!(task, CleanupTask::Flush(_))) {
+            tasks.append(&mut self.take_failed());
+        }
+        let mut rounds = Vec::new();
+        let mut by_lock = BTreeMap::<LockName, Vec<_>>::new();
+        for task in tasks {
+            match task {
+                CleanupTask::Flush(done) => self.flushes.push(done),
+                CleanupTask::GiveUp(ref request) if let Some(name) = request.names.first() => {
+                    match self.cancellations.get_mut(name) {
+                        Some(waiting) => waiting.push(task),
+                        None => by_lock.entry(name.clone()).or_default().push(task),
+                    }
+                }
+                single => rounds.push((None, vec![single])),
+            }
+        }
+        for (name, tasks) in by_lock {
+            self.cancellations.insert(name.clone(), Vec::new());
+            rounds.push((Some(name), tasks));
+        }
+        rounds
+    }
+
+    /// Takes what is left of a round, and returns the tasks that have waited for it.
+    fn end(&mut self, (name, mut failed): Round) -> Vec<CleanupTask> {
+        self.failed.append(&mut failed);
+        name.and_then(|name| self.cancellations.remove(&name)).unwrap_or_default()
+    }
+
+    fn take_failed(&mut self) -> Vec<CleanupTask> {
+        forget_oldest_rows(&mut self.failed);
+        take(&mut self.failed)
+    }
+
+    /// A flush does not wait for begins that may never have been executed: they end with the session.
+    fn end_flushes(&mut self) {
+        let is_begin = |task| matches!(task, &CleanupTask::FailWork(AbandonedWork::Uncertain(_)));
+        if self.failed.iter().all(is_begin) {
+            for done in self.flushes.drain(..) {
+                // The sender may have stopped waiting.
+                let _not_awaited = done.send(());
+            }
+        }
     }
 }
 
@@ -69,84 +134,26 @@ fn forget_oldest_rows(pending: &mut Vec<CleanupTask>) {
     });
 }
 
-/// Makes one attempt for each task. Returns those to be repeated, in their order.
-async fn run_once(client: &Client, tasks: Vec<CleanupTask>) -> Vec<CleanupTask> {
-    let (mut leases, mut singles, mut flushes) = (Vec::new(), Vec::new(), Vec::new());
-    let mut abandoned = Vec::new();
-    for task in tasks {
-        match task {
-            CleanupTask::Release(release) if release.request.is_none() => leases.push(release),
-            CleanupTask::GiveUp(request) => abandoned.push(request),
-            CleanupTask::Flush(done) => flushes.push(done),
-            single => singles.push(single),
-        }
-    }
-    let mut again = Vec::new();
-    while !leases.is_empty() {
-        let batch = leases.split_off(leases.len().saturating_sub(LEASES_MAX));
-        again.extend(release_many(client, batch).await.into_iter().map(CleanupTask::Release));
-    }
-    let rest = cancellations::send(client, abandoned).await;
-    again.extend(rest.failed.into_iter().map(CleanupTask::GiveUp));
-    singles.extend(rest.alone.into_iter().map(CleanupTask::GiveUp));
-    let mut singles = singles.into_iter().peekable();
-    while singles.peek().is_some() {
-        let batch: Vec<_> = singles.by_ref().take(CALLS_MAX).collect();
-        let attempts = batch.into_iter().map(|single| run_single(client, single));
-        again.extend(futures::future::join_all(attempts).await.into_iter().flatten());
-    }
-    if !again.iter().any(CleanupTask::is_flushed) {
-        for done in flushes {
-            // The caller may have stopped waiting.
-            let _not_awaited = done.send(());
-        }
-        return again;
-    }
-    again.extend(flushes.into_iter().map(CleanupTask::Flush));
-    again
-}
-
-/// Returns the releases to be repeated.
-async fn release_many(client: &Client, batch: Vec<PendingRelease>) -> Vec<PendingRelease> {
-    let answer = match batch.as_slice() {
-        [release] => client.send(&Release(release.release_request())).await.map(|_| Vec::new()),
-        _ => {
-            let leases = batch.iter().map(|release| release.lease).collect();
-            let body = ReleaseRequest { leases, ..ReleaseRequest::default() };
-            client.send(&ReleaseMany(body)).await.map(|many| many.results)
-        }
-    };
-    let is_done = |release: &PendingRelease| {
-        is_settled(&answer, release.lease) || release.give_up_at.is_reached(client.now())
-    };
-    batch.into_iter().filter(|release| !is_done(release)).collect()
-}
-
-/// Whether the answer to several releases settles this one.
-fn is_settled(answer: &Result<Vec<ManyResult>, Failure>, lease: Lease) -> bool {
-    match answer {
-        Ok(results) => !is_temporary(results, lease),
-        // A lost or finished grant need not be released.
-        Err(failure) => failure.is_definitive(),
-    }
-}
-
-/// Whether one of several releases has failed for a reason that may pass.
-fn is_temporary(results: &[ManyResult], lease: Lease) -> bool {
-    let result = results.iter().find(|result| result.lease == lease);
-    result.is_some_and(|r| matches!(r.code, Some(Code::Unavailable | Code::Unknown | Code::Limit)))
+/// Makes one attempt for each task, and returns those to be repeated.
+async fn run_round(client: &Arc<Client>, (name, tasks): Round) -> Round {
+    let attempts = join_all(tasks.into_iter().map(|task| attempt(client, task)));
+    (name, attempts.await.into_iter().flatten().collect())
 }
 
 /// Returns the task if it has to be repeated.
-async fn run_single(client: &Client, task: CleanupTask) -> Option<CleanupTask> {
-    let (body, give_up_at) = match task {
-        CleanupTask::Release(ref release) => (release.release_request(), &release.give_up_at),
-        CleanupTask::GiveUp(ref request)
-            if request.give_up_at.session().is_some_and(|it| client.is_ending(it)) =>
+async fn attempt(client: &Arc<Client>, task: CleanupTask) -> Option<CleanupTask> {
+    let (request, give_up_at, origin) = match task {
+        CleanupTask::Release(ref it) => (it.request.clone(), &it.give_up_at, Origin::Cleanup),
+        // The end of the session would cancel it, too, but as given up.
+        CleanupTask::GiveUp(ref it) if it.is_superseded() => {
+            (it.release_request(), &it.give_up_at, Origin::Superseded)
+        }
+        CleanupTask::GiveUp(ref it)
+            if it.give_up_at.session().is_some_and(|session| client.is_ending(session)) =>
         {
             return None;
         }
-        CleanupTask::GiveUp(ref request) => (request.release_request(), &request.give_up_at),
+        CleanupTask::GiveUp(ref it) => (it.release_request(), &it.give_up_at, Origin::Cleanup),
         CleanupTask::EndSession(session) => return session.end(client).await,
         CleanupTask::EndRun(run) => return run.end(client).await,
         CleanupTask::DeleteRow(row) => {
@@ -161,18 +168,19 @@ async fn run_single(client: &Client, task: CleanupTask) -> Option<CleanupTask> {
         }
         CleanupTask::Flush(_) => return None,
     };
-    let failure = client.send(&Release(body)).await.err();
+    let failure = release::send(client, give_up_at.session(), request, origin).await.err();
     must_repeat(give_up_at, failure.as_ref(), client.now()).then_some(task)
 }
 
 #[cfg(test)]
 mod tests {
+    use tenure_api::Code;
     use tenure_runtime::Moment;
 
     use super::*;
     use crate::error::{LossReason, Refusal};
-    use crate::internal::Denied;
     use crate::internal::cleanup::GiveUpAt;
+    use crate::internal::{Denied, Failure};
 
     fn unavailable() -> Failure {
         Failure::unavailable("gone")
@@ -197,24 +205,5 @@ mod tests {
         }
         let past = GiveUpAt::Time(now);
         assert!(!must_repeat(&past, Some(&unavailable()), now), "it has expired");
-    }
-
-    #[test]
-    fn each_of_several_releases_has_its_own_result() {
-        let lease = |seed| Lease::from_random([seed; 32]);
-        let result = |seed, code: Option<Code>| -> ManyResult {
-            let result = serde_json::json!({ "lease": lease(seed).as_str(), "code": code });
-            serde_json::from_value(result).unwrap()
-        };
-        let answer = Ok(vec![
-            result(1, None),
-            result(2, Some(Code::Lost)),
-            result(3, Some(Code::Unavailable)),
-            result(4, Some(Code::Unknown)),
-            result(5, Some(Code::Limit)),
-        ]);
-        let settled = [1, 2, 3, 4, 5].map(|seed| is_settled(&answer, lease(seed)));
-        assert_eq!(settled, [true, true, false, false, false]);
-        assert!(!is_settled(&Err(unavailable()), lease(1)));
     }
 }

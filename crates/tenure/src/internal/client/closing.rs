@@ -4,11 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
-use tokio::sync::oneshot;
 
 use super::Client;
 use crate::error::{Error, SessionEnd};
-use crate::internal::cleanup::CleanupTask;
 use crate::internal::lease::{HeldGrant, SessionState};
 
 /// Longest time for the last releases and the ends of the sessions.
@@ -71,9 +69,7 @@ impl Client {
 
     async fn shut_down(&self) -> Result<(), Error> {
         let deadline = self.now() + SHUT_DOWN_MAX;
-        let (done, is_done) = oneshot::channel();
-        self.cleanup.add(CleanupTask::Flush(done));
-        let released = self.runtime.until(deadline, is_done).await;
+        let released = self.flush(deadline).await;
         let sessions = self.open_sessions();
         let ends = join_all(sessions.iter().map(|session| self.end_session(session)));
         let ended = self.runtime.until(deadline, ends).await;

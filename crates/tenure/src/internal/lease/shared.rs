@@ -8,7 +8,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_api::{RenewRequest, SessionOpened};
+use tenure_api::{ReleaseRequest, RenewRequest, SessionOpened};
 use tenure_core::{Lease, LockName, RequestId, SessionHandle, Token};
 use tenure_runtime::{Moment, Runtime};
 use tokio::sync::Notify;
@@ -217,6 +217,15 @@ impl HeldGrant {
     pub(crate) fn renewal(&self) -> RenewRequest {
         let (name, lease) = (self.only_name.clone(), Some(self.secret));
         RenewRequest { name, lease, ..RenewRequest::default() }
+    }
+
+    pub(crate) fn release_request(&self) -> ReleaseRequest {
+        ReleaseRequest {
+            name: self.only_name.clone(),
+            lease: Some(self.secret),
+            request_id: self.release_id.clone(),
+            ..ReleaseRequest::default()
+        }
     }
 
     /// Tells its work to stop.

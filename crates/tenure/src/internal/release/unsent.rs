@@ -3,17 +3,45 @@
 use std::sync::atomic::AtomicBool;
 
 use tenure_api::{ReleaseRequest, Released};
-use tokio::sync::oneshot;
+use tokio::sync::{Semaphore, oneshot};
 
 use crate::internal::Failure;
 use crate::internal::outbox::Outbox;
 
-/// A release, and the way to its caller.
-pub(super) type Entry = (ReleaseRequest, oneshot::Sender<Result<Released, Failure>>);
+/// Most calls in flight that replace a failed shared call. Hundreds would keep later releases from the connections.
+const REPLACEMENTS_MAX: usize = 32;
 
-#[derive(Default)]
+/// Where a release or a cancellation comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::internal) enum Origin {
+    /// A caller that waits for the result.
+    Caller,
+    /// The cleanup in the background.
+    Cleanup,
+    /// The cleanup, for a pool call that has got another member. Only the session's route can tell the server so.
+    Superseded,
+}
+
+/// A release, and the way back for its result.
+pub(super) struct Entry {
+    pub(super) request: ReleaseRequest,
+    pub(super) origin: Origin,
+    pub(super) reply: oneshot::Sender<Result<Released, Failure>>,
+}
+
 pub(in crate::internal) struct UnsentReleases {
     pub(super) outbox: Outbox<Entry>,
     /// Whether a server was too old for shared releases.
     pub(super) lacks_route: AtomicBool,
+    pub(super) replacements: Semaphore,
+}
+
+impl Default for UnsentReleases {
+    fn default() -> Self {
+        UnsentReleases {
+            outbox: Outbox::default(),
+            lacks_route: AtomicBool::default(),
+            replacements: Semaphore::new(REPLACEMENTS_MAX),
+        }
+    }
 }
