@@ -169,7 +169,7 @@ impl fmt::Display for Force {
 #[non_exhaustive]
 pub enum AcquireError {
     /// The lock did not become free in time.
-    #[error("the wait for the lock timed out: {0}")]
+    #[error("the wait for {locks} timed out: {0}", locks = named_locks(&.0.blocked_by))]
     TimedOut(Held),
     /// Waiting would never end, because each of these owners waits for the next one.
     #[error(
@@ -195,6 +195,14 @@ pub enum AcquireError {
     Other(#[from] Error),
 }
 
+fn named_locks(names: &[LockName]) -> String {
+    match names {
+        [] => "the lock".to_owned(),
+        [name] => format!("lock `{name}`"),
+        [first, others @ ..] => format!("lock `{first}` and {} more", others.len()),
+    }
+}
+
 fn held_with(has: Permits) -> String {
     match has.get() {
         1 => {
@@ -218,7 +226,7 @@ pub struct Held {
     pub opens_in: Duration,
     /// When to try again.
     pub retry_after: Duration,
-    /// The requested locks that are not free, if several were requested.
+    /// The requested locks that are not free. If only one was requested, only a timeout names it.
     pub blocked_by: Vec<LockName>,
     /// How long the request has waited.
     pub waited: Duration,

@@ -43,6 +43,8 @@
 //! All types are `Send` and `Sync`, and work with any async executor. Each future may be dropped at any `await`:
 //! nothing that it has requested stays behind.
 //!
+//! Import names one by one: after `use tenure::*`, the type [`Sync`](struct@Sync) hides the trait of that name.
+//!
 //! # Connections
 //!
 //! All calls and streams of a [`Tenure`] share one WebSocket. If a proxy refuses it or passes on no data, there are up

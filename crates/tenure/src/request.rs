@@ -1,5 +1,6 @@
 //! Requests for locks.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,23 +63,23 @@ impl Wanted {
     }
 }
 
-impl From<&str> for Wanted {
-    fn from(name: &str) -> Self {
-        Wanted::exclusive(name)
-    }
+macro_rules! wanted_from {
+    ($($name:ty),+) => {$(
+        impl From<$name> for Wanted {
+            fn from(name: $name) -> Self {
+                Wanted::exclusive(name)
+            }
+        }
+
+        impl From<&$name> for Wanted {
+            fn from(name: &$name) -> Self {
+                Wanted::exclusive(name)
+            }
+        }
+    )+};
 }
 
-impl From<String> for Wanted {
-    fn from(name: String) -> Self {
-        Wanted::exclusive(name)
-    }
-}
-
-impl From<LockName> for Wanted {
-    fn from(name: LockName) -> Self {
-        Wanted::exclusive(name)
-    }
-}
+wanted_from!(LockName, &str, String, Box<str>, Arc<str>, Cow<'_, str>);
 
 /// A request for one or several locks. [`acquire`](Request::acquire), [`try_acquire`](Request::try_acquire) or
 /// [`run`](Request::run) sends it.
@@ -252,7 +253,22 @@ impl<'a> Request<'a> {
 
     /// Waits until the locks are acquired. Dropping the future gives the request up, whatever state it is in.
     pub async fn acquire(self) -> Result<Grant, AcquireError> {
-        Ok(self.start()?.await??)
+        let first = self
+            .params
+            .as_ref()
+            .ok()
+            .and_then(|it| Some(it.body.locks.as_ref()?.first()?.name.clone()));
+        let mut error = match self.start()?.await? {
+            Ok(grant) => return Ok(grant),
+            Err(failure) => AcquireError::from(failure),
+        };
+        // The server names locks only if there are several.
+        if let AcquireError::TimedOut(held) = &mut error
+            && held.blocked_by.is_empty()
+        {
+            held.blocked_by.extend(first);
+        }
+        Err(error)
     }
 
     /// Acquires the locks, runs `work` and releases them. If the grant is lost, `work` is dropped as by

@@ -1,5 +1,8 @@
 //! Conversion of the caller's strings into checked texts.
 
+use std::borrow::Cow;
+use std::sync::Arc;
+
 use tenure_core::{BadText, LockName, Note, Topic};
 
 use crate::error::Refusal;
@@ -11,8 +14,22 @@ pub trait IntoText<T> {
     fn into_text(self) -> Result<T, BadText>;
 }
 
+/// Lists the string types. An implementation for each `AsRef<str>` would conflict with those of users.
 macro_rules! into_text {
-    ($($text:ty)+) => {$(
+    ($text:ty: $($string:ty),+) => {$(
+        impl IntoText<$text> for $string {
+            fn into_text(self) -> Result<$text, BadText> {
+                <$text>::new(self)
+            }
+        }
+
+        impl IntoText<$text> for &$string {
+            fn into_text(self) -> Result<$text, BadText> {
+                <$text>::new(self)
+            }
+        }
+    )+};
+    ($($text:ty),+) => {$(
         impl IntoText<$text> for $text {
             fn into_text(self) -> Result<$text, BadText> {
                 Ok(self)
@@ -25,27 +42,11 @@ macro_rules! into_text {
             }
         }
 
-        impl IntoText<$text> for &str {
-            fn into_text(self) -> Result<$text, BadText> {
-                <$text>::new(self)
-            }
-        }
-
-        impl IntoText<$text> for String {
-            fn into_text(self) -> Result<$text, BadText> {
-                <$text>::new(self)
-            }
-        }
-
-        impl IntoText<$text> for &String {
-            fn into_text(self) -> Result<$text, BadText> {
-                <$text>::new(self)
-            }
-        }
+        into_text!($text: &str, String, Box<str>, Arc<str>, Cow<'_, str>);
     )+};
 }
 
-into_text!(LockName Note Topic);
+into_text!(LockName, Note, Topic);
 
 pub(crate) fn lock_name(name: impl IntoText<LockName>) -> Result<LockName, Refusal> {
     name.into_text().map_err(|why| Refusal::text("name", &why))

@@ -9,7 +9,7 @@ use crate::error::{Cycle, Error, Held, Loss};
 pub enum UpgradeError {
     /// The lock did not become free in time. The shared grant is still valid.
     #[error(
-        "the upgrade to an exclusive lock timed out: {held} (your shared grant is still valid)"
+        "the upgrade of lock `{}` timed out: {held} (your shared grant is still valid)", grant.name()
     )]
     TimedOut {
         /// The shared grant.
