@@ -1,5 +1,6 @@
 //! Scheduled jobs: one run in each period, whichever program starts it.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -41,6 +42,7 @@ pub struct Once<'a> {
 
 /// The result of [`Once::run`].
 #[derive(Debug)]
+#[must_use = "it has the result of the work, which may be an error"]
 pub enum Turn<T> {
     /// The job has run, with this result.
     Ran(T),
@@ -155,7 +157,7 @@ impl<'a> Once<'a> {
     }
 
     /// Runs `work` if the job is due. If the lock is lost, `work` is dropped as by [`Grant::protect`]. The run is
-    /// recorded as stopped if `work` panics or is dropped, and otherwise as finished.
+    /// recorded as stopped if `work` panics or is dropped, and otherwise as finished, even if `work` returns an error.
     pub async fn run<T>(self, work: impl AsyncFnOnce(&Grant) -> T) -> Result<Turn<T>, RunError> {
         self.run_and_report(work, |_| RunOutcome::Finished).await
     }
@@ -168,6 +170,22 @@ impl<'a> Once<'a> {
         let outcome_of = |result: &Result<T, E>| match result {
             Ok(_) => RunOutcome::Finished,
             Err(_) => RunOutcome::Failed { exit_status: None, detail: None },
+        };
+        self.run_and_report(work, outcome_of).await
+    }
+
+    /// Like [`try_run`](Once::try_run), but the first 120 bytes of the error's text are stored with the run and its
+    /// incident. Others can read them, so the text must have no secret.
+    pub async fn try_run_with_detail<T, E: Display>(
+        self,
+        work: impl AsyncFnOnce(&Grant) -> Result<T, E>,
+    ) -> Result<Turn<Result<T, E>>, RunError> {
+        let outcome_of = |result: &Result<T, E>| match result {
+            Ok(_) => RunOutcome::Finished,
+            // The alternate form of anyhow and eyre includes the causes.
+            Err(error) => {
+                RunOutcome::Failed { exit_status: None, detail: Some(format!("{error:#}")) }
+            }
         };
         self.run_and_report(work, outcome_of).await
     }

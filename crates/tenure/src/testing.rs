@@ -1,5 +1,6 @@
 //! Failures on demand, for the tests of programs that use this library: lost locks, delays, outages and lost answers,
-//! on a log in memory.
+//! on a log in memory. The client has a thread of its own and uses real time, so do not pause Tokio's clock: a timeout
+//! around one of its calls would end at once.
 //!
 //! ```
 //! use std::time::Duration;
@@ -10,18 +11,21 @@
 //! let (tenure, script) = testing::connect().await?;
 //! let grant = tenure.lock("report").acquire().await?;
 //! let work = std::future::pending::<()>();
-//! script.lose("report").await?;
+//! script.strict().lose("report").await?;
 //! let loss = grant.protect(work).await.unwrap_err();
 //! assert_eq!(loss.name.as_str(), "report");
 //! # Ok(())
 //! # }
 //! ```
 
+use std::io::{self, Write};
 use std::time::Duration;
+
+use tenure_api::Code;
 
 use crate::admin::Whose;
 use crate::connect::Connect;
-use crate::error::{ConnectError, Error};
+use crate::error::{ConnectError, Error, Refusal};
 use crate::internal::faults::Faults;
 use crate::tenure::Tenure;
 
@@ -33,7 +37,7 @@ pub async fn connect() -> Result<(Tenure, Script), ConnectError> {
 /// Makes any connection, with the script for its failures.
 pub async fn with(connect: Connect) -> Result<(Tenure, Script), ConnectError> {
     let tenure = connect.connect().await?;
-    let script = Script { tenure: tenure.clone() };
+    let script = Script { tenure: tenure.clone(), is_strict: false };
     Ok((tenure, script))
 }
 
@@ -42,6 +46,7 @@ pub async fn with(connect: Connect) -> Result<(Tenure, Script), ConnectError> {
 #[derive(Debug, Clone)]
 pub struct Script {
     tenure: Tenure,
+    is_strict: bool,
 }
 
 impl Script {
@@ -49,17 +54,25 @@ impl Script {
     #[cfg(feature = "simulation")]
     #[doc(hidden)]
     pub fn of(tenure: Tenure) -> Self {
-        Script { tenure }
+        Script { tenure, is_strict: false }
+    }
+
+    /// A script whose [`lose`](Script::lose) and [`recall`](Script::recall) fail if the lock has no holder, as with a
+    /// misspelled name. Otherwise they only print a warning.
+    #[must_use]
+    pub fn strict(&self) -> Self {
+        Script { is_strict: true, ..self.clone() }
     }
 
     /// Breaks all grants of a lock, as an operator can.
     pub async fn lose(&self, name: &str) -> Result<(), Error> {
-        self.tenure.admin().break_grant(name, Whose::Anyone, "a test took it").await.map(|_| ())
+        let answer = self.tenure.admin().break_grant(name, Whose::Anyone, "a test took it").await?;
+        self.check_held(name, answer.broken)
     }
 
     /// Requests that the holders of a lock release it, as an operator can.
     pub async fn recall(&self, name: &str, within: Duration, why: &str) -> Result<(), Error> {
-        self.tenure.admin().recall(name, within, why, None).await.map(|_| ())
+        self.check_held(name, self.tenure.admin().recall(name, within, why, None).await?)
     }
 
     /// Delays the next calls.
@@ -91,6 +104,19 @@ impl Script {
     /// Leaves keep-alives and renewals without an answer until [`Script::reach`] is called. Other calls are answered.
     pub fn stop_keep_alives(&self) {
         self.faults().stop_keep_alives(true);
+    }
+
+    fn check_held(&self, name: &str, holders: usize) -> Result<(), Error> {
+        if holders > 0 {
+            return Ok(());
+        }
+        let detail = format!("the test script has found no holder of lock `{name}`");
+        if self.is_strict {
+            return Err(Refusal::new(Code::NotFound, detail).into());
+        }
+        // Tests rarely have a logger, and Cargo hides what a passing test prints with `eprintln!`.
+        let _unwritten = writeln!(io::stderr(), "warning: {detail}");
+        Ok(())
     }
 
     fn faults(&self) -> &Faults {

@@ -108,7 +108,7 @@ impl Topics {
 pub enum PublishError {
     /// It was certainly not published: undo what it is about, or publish it later.
     #[error("nothing was published: {0}")]
-    NotPublished(#[from] Error),
+    NotPublished(Error),
     /// It may have been published. If you publish it again, it may be received twice.
     #[error(
         "the message may have been published: {why} (if you publish it again, it may arrive twice)"
@@ -117,6 +117,13 @@ pub enum PublishError {
         /// Why the outcome is unknown.
         why: String,
     },
+}
+
+/// The message has the error, so it is not also the `source`, which reporters would print again.
+impl From<Error> for PublishError {
+    fn from(error: Error) -> Self {
+        PublishError::NotPublished(error)
+    }
 }
 
 impl From<Failure> for PublishError {

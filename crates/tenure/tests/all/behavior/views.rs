@@ -128,8 +128,8 @@ pub(crate) async fn a_run_that_has_not_begun_gives_its_turn_back(world: World) {
 pub(crate) async fn the_history_shows_how_a_task_ended(world: World) {
     let once = |name| world.tenure.once(name, Duration::from_secs(3600));
     let mut changes = world.tenure.changes().locks().stream().await.unwrap();
-    once("finished").try_run(async |_| Ok::<_, ()>(())).await.unwrap();
-    once("failed").try_run(async |_| Err::<(), _>(())).await.unwrap();
+    let _ran = once("finished").try_run(async |_| Ok::<_, ()>(())).await.unwrap();
+    let _ran = once("failed").try_run(async |_| Err::<(), _>(())).await.unwrap();
     let (begun, has_begun) = tokio::sync::oneshot::channel();
     let endless = once("stopped").run(async |_| {
         begun.send(()).unwrap();
@@ -155,7 +155,7 @@ pub(crate) async fn the_history_shows_how_a_task_ended(world: World) {
 pub(crate) async fn a_task_that_is_running_at_the_limit_of_close_is_stopped(world: World) {
     let closing = world.another().await;
     let once = |name| closing.once(name, Duration::from_secs(3600));
-    once("finished").run(async |_| ()).await.unwrap();
+    let _ran = once("finished").run(async |_| ()).await.unwrap();
     let hanging = once("stopped").run(async |_| {
         tokio::spawn(closing.clone().close_within(Duration::ZERO));
         std::future::pending::<()>().await;
