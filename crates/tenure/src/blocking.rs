@@ -1,5 +1,9 @@
-//! The same calls for programs without async. Keep-alives run on the library's own thread, so a thread that computes
-//! for an hour keeps its lock.
+//! Locks, jobs, elections and tables for programs without async; [`Tenure::as_async`] leads to the rest. Keep-alives run
+//! on the library's own thread, so a thread that computes for an hour keeps its lock.
+//!
+//! A dropped [`Grant`] is released in the background. The last [`Tenure`] or [`Grant`] of a connection waits up to a
+//! second for that when it is dropped, so `main` may return at any point. This does not help if a `static` or another
+//! thread still has one of them: then release the grant, or close the connection.
 //!
 //! A thread cannot be stopped from outside: in long work, call [`Grant::check`] or [`Grant::stop_notice`] now and
 //! then.
@@ -20,15 +24,12 @@
 //! # }
 //! ```
 
+mod handle;
 mod once;
 mod table;
+mod waiting;
 
 use std::collections::BTreeMap;
-use std::future::Future;
-use std::pin::pin;
-use std::sync::Arc;
-use std::task::{Context, Poll, Wake, Waker};
-use std::thread::Thread;
 use std::time::Duration;
 
 use tenure_api::{LockView, Locks, LocksQuery};
@@ -42,34 +43,23 @@ use crate::{
     Owner, State, Stop, Turn, UpgradeError, Wanted, election,
 };
 
+use handle::Handle;
 pub use once::Once;
 pub use table::Table;
-
-/// Blocks the thread until the future is ready. Needs no executor, because sockets and timers belong to the
-/// library's thread.
-fn wait_for<T>(work: impl Future<Output = T>) -> T {
-    struct Unpark(Thread);
-    impl Wake for Unpark {
-        fn wake(self: Arc<Self>) {
-            self.0.unpark();
-        }
-    }
-    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
-    let mut context = Context::from_waker(&waker);
-    // Inside a tokio task, the work would otherwise wait for that task to yield.
-    let mut work = pin!(tokio::task::coop::unconstrained(work));
-    loop {
-        match work.as_mut().poll(&mut context) {
-            Poll::Ready(done) => return done,
-            Poll::Pending => std::thread::park(),
-        }
-    }
-}
+use waiting::wait_for;
 
 /// A connection; see [`crate::Tenure`].
 #[derive(Clone, Debug)]
 pub struct Tenure {
     inner: crate::Tenure,
+    _handle: Handle,
+}
+
+/// The same connection for code without async, such as that of `testing::connect`.
+impl From<crate::Tenure> for Tenure {
+    fn from(inner: crate::Tenure) -> Self {
+        Tenure { _handle: Handle::new(&inner.client), inner }
+    }
 }
 
 impl Tenure {
@@ -80,12 +70,12 @@ impl Tenure {
 
     /// Connects to what the command `tenure` would use; see [`crate::Tenure::from_env`].
     pub fn from_env() -> Result<Self, ConnectError> {
-        Ok(Tenure { inner: wait_for(crate::Tenure::from_env())? })
+        wait_for(crate::Tenure::from_env()).map(Tenure::from)
     }
 
     /// Connects with more settings, made by [`crate::Tenure::at`].
     pub fn connect_to(settings: Connect) -> Result<Self, ConnectError> {
-        Ok(Tenure { inner: wait_for(settings.connect())? })
+        wait_for(settings.connect()).map(Tenure::from)
     }
 
     /// A request for a lock; see [`crate::Tenure::lock`].
@@ -121,14 +111,20 @@ impl Tenure {
         Once { inner: self.inner.scheduled(name, schedule) }
     }
 
-    /// Runs `work` at most once per `every`, in whichever program tries first; see [`crate::Tenure::once`].
+    /// A job with an interval; see [`crate::Tenure::once`].
+    pub fn every(&self, name: impl IntoText<LockName>, interval: Duration) -> Once<'_> {
+        Once { inner: self.inner.once(name, interval) }
+    }
+
+    /// Runs `work` at most once per `every`, in whichever program tries first; see [`crate::Tenure::once`]. The run is
+    /// recorded as finished even if `work` returns an error; for work that can fail, use [`Tenure::every`].
     pub fn once<T>(
         &self,
         name: impl IntoText<LockName>,
         every: Duration,
         work: impl FnOnce() -> T,
     ) -> Result<Turn<T>, RunError> {
-        wait_for(self.inner.once(name, every).run(async |_grant| work()))
+        self.every(name, every).run(|_grant| work())
     }
 
     /// A leader election; see [`crate::Tenure::election`].
@@ -169,7 +165,7 @@ impl Tenure {
 
     /// Takes over a grant that another process has left; see [`crate::Tenure::resume`].
     pub fn resume(&self, handle: GrantHandle) -> Result<Grant, GrantError> {
-        Ok(Grant { inner: wait_for(self.inner.resume(handle))? })
+        wait_for(self.inner.resume(handle)).map(Grant::from)
     }
 
     /// Gives up a request that has ended with [`Error::Unknown`]; see [`crate::Tenure::forget`].
@@ -269,14 +265,14 @@ impl Request<'_> {
     /// Acquires the locks if they are free, without waiting.
     pub fn try_acquire(self) -> Result<Attempt, Error> {
         Ok(match wait_for(self.inner.try_acquire())? {
-            crate::Attempt::Granted(inner) => Attempt::Granted(Grant { inner }),
+            crate::Attempt::Granted(inner) => Attempt::Granted(inner.into()),
             crate::Attempt::Held(held) => Attempt::Held(held),
         })
     }
 
     /// Blocks until the locks are acquired.
     pub fn acquire(self) -> Result<Grant, AcquireError> {
-        Ok(Grant { inner: wait_for(self.inner.acquire())? })
+        wait_for(self.inner.acquire()).map(Grant::from)
     }
 
     /// Acquires the locks, runs `work` and releases them. A thread cannot be stopped: `work` should call
@@ -296,6 +292,8 @@ impl Request<'_> {
 #[must_use = "dropping a grant releases it in the background"]
 pub struct Grant {
     inner: crate::Grant,
+    /// It is dropped after `inner`.
+    _handle: Handle,
 }
 
 impl Grant {
@@ -356,12 +354,12 @@ impl Grant {
 
     /// Makes an exclusive grant shared, at once and with the same token.
     pub fn downgrade(self) -> Result<Grant, GrantError> {
-        Ok(Grant { inner: wait_for(self.inner.downgrade())? })
+        wait_for(self.inner.downgrade()).map(Grant::from)
     }
 
     /// Makes a shared grant exclusive; see [`crate::Grant::upgrade`]. A grant in the error is one for async code.
     pub fn upgrade(self, wait: Duration) -> Result<Grant, UpgradeError> {
-        Ok(Grant { inner: wait_for(self.inner.upgrade(wait))? })
+        wait_for(self.inner.upgrade(wait)).map(Grant::from)
     }
 
     /// Leaves the grant to another process; see [`crate::Grant::into_handle`].
@@ -377,7 +375,7 @@ impl Grant {
 
 impl From<crate::Grant> for Grant {
     fn from(inner: crate::Grant) -> Self {
-        Grant { inner }
+        Grant { _handle: Handle::new(&inner.client), inner }
     }
 }
 
@@ -390,7 +388,7 @@ pub struct Election {
 impl Election {
     /// Blocks until this program is the leader, with this value. Dropping the grant ends the leadership.
     pub fn campaign(&self, value: impl IntoText<Note>) -> Result<Grant, AcquireError> {
-        Ok(Grant { inner: wait_for(self.inner.campaign(value))?.into_grant() })
+        Ok(wait_for(self.inner.campaign(value))?.into_grant().into())
     }
 
     /// Runs `term` whenever this program is the leader; see [`crate::Election::lead`]. It has to return at its

@@ -64,7 +64,7 @@ pub struct Grant {
     owner: OwnerText,
     request: RequestId,
     pub(crate) held: Arc<HeldGrant>,
-    client: Arc<ClientHandle>,
+    pub(crate) client: Arc<ClientHandle>,
     /// Whether the server may still have it.
     needs_release: bool,
     /// If it is the lock of a scheduled job. The report of the outcome then takes the place of the release.

@@ -1,14 +1,15 @@
 //! Scheduled jobs for programs without async.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use tenure_core::Note;
 
-use super::wait_for;
+use super::waiting::wait_for;
 use crate::{Grant, IntoText, RunError, Turn};
 
 /// A start of a scheduled job; see [`crate::Once`].
-#[must_use = "nothing runs before `try_run`"]
+#[must_use = "nothing runs before `run`"]
 #[derive(Debug, Clone)]
 pub struct Once<'a> {
     pub(super) inner: crate::Once<'a>,
@@ -55,8 +56,20 @@ impl Once<'_> {
         Once { inner: self.inner.ttl(ttl) }
     }
 
-    /// Runs `work` if the job is due, and records an error as a failure. Long work should call [`Grant::stop_notice`]
-    /// now and then.
+    /// Runs `work` if the job is due; see [`crate::Once::run`]. Long work should call [`Grant::stop_notice`] now and then.
+    pub fn run<T>(self, work: impl FnOnce(&Grant) -> T) -> Result<Turn<T>, RunError> {
+        wait_for(self.inner.run(async |grant| work(grant)))
+    }
+
+    /// See [`crate::Once::try_run_with_detail`].
+    pub fn try_run_with_detail<T, E: Display>(
+        self,
+        work: impl FnOnce(&Grant) -> Result<T, E>,
+    ) -> Result<Turn<Result<T, E>>, RunError> {
+        wait_for(self.inner.try_run_with_detail(async |grant| work(grant)))
+    }
+
+    /// See [`crate::Once::try_run`].
     pub fn try_run<T, E>(
         self,
         work: impl FnOnce(&Grant) -> Result<T, E>,

@@ -2,7 +2,7 @@
 
 use tenure_core::{Revision, Topic};
 
-use super::wait_for;
+use super::waiting::wait_for;
 use crate::error::Error;
 use crate::{Entry, Event, Expected, IntoText, Row, WriteError};
 

@@ -60,6 +60,9 @@ pub(crate) struct Client {
     pub(crate) namespace: Namespace,
     pub(crate) options: ClientOptions,
     pub(crate) cleanup: Cleanup,
+    /// The number of connections and grants of the module `blocking`.
+    #[cfg(feature = "blocking")]
+    pub(crate) blocking_handles: std::sync::atomic::AtomicUsize,
     pub(crate) inline_calls: InlineCalls,
     pub(crate) names: UniqueNames,
     pub(crate) work: Arc<OpenWork>,

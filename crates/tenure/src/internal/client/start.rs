@@ -30,6 +30,8 @@ impl Client {
             namespace,
             options,
             cleanup,
+            #[cfg(feature = "blocking")]
+            blocking_handles: Default::default(),
             inline_calls: InlineCalls::default(),
             work: Arc::default(),
             batches: Batches::default(),
