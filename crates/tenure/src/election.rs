@@ -97,8 +97,12 @@ impl Election {
         }
     }
 
-    /// Runs `term` whenever this program is the leader. It should return at its [stop notice](Grant::stopped), and is
-    /// dropped if the lock is lost. After a loss or a recall this campaigns again; otherwise it returns the result.
+    /// Runs `term` whenever this program is the leader. It should return at its [stop notice](Grant::stopped). If the
+    /// lock is lost, `term` is dropped instead, so undo its effects in a `Drop`. After a loss or a recall this campaigns
+    /// again; otherwise it returns the result.
+    ///
+    /// In a spawned task, `term` must own all that it uses: `async move |grant| …`. Otherwise the compiler reports that
+    /// the "implementation of `Send` is not general enough".
     pub async fn lead<T>(
         &self,
         value: impl IntoText<Note>,

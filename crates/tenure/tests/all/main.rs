@@ -10,9 +10,11 @@
 mod behavior;
 mod closing;
 mod comparisons;
+mod conversions;
 #[cfg(feature = "databases")]
 mod databases;
 mod downloads;
+mod dropping;
 mod encrypted;
 mod failover;
 mod gaps;
@@ -21,6 +23,7 @@ mod leftovers;
 mod messages;
 mod network;
 mod outages;
+mod page;
 mod paused;
 mod proxy;
 mod retry_delays;
