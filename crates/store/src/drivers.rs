@@ -54,7 +54,9 @@ pub use memory::Memory;
 #[cfg(feature = "mysql")]
 pub use mysql::connect_to_mysql;
 #[cfg(feature = "postgres")]
-pub use postgres::{PgCatalogue, SchemaChange, connect_to_postgres};
+pub use postgres::connect_to_postgres;
+#[cfg(feature = "postgres")]
+pub use sql::publications::{PgCatalogue, SchemaChange};
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use sql::statement::{Dialect, SqlRow, SqlStatement, SqlValue};
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]

@@ -7,7 +7,6 @@ mod layout;
 mod login;
 mod notifications;
 mod pooler;
-mod publications;
 mod settings;
 mod setup;
 mod standby;
@@ -39,7 +38,6 @@ use connector::{PgConnector, PgHosts};
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) use dialect::executor;
 use notifications::{NotificationListener, Notifier};
-pub use publications::{PgCatalogue, SchemaChange};
 
 /// How often watches check the counters, since notifications can be lost.
 const COUNTER_CHECK_INTERVAL: Duration = Duration::from_secs(1);

@@ -19,6 +19,8 @@ mod options;
 mod parameters;
 mod partitions;
 mod pool;
+#[cfg(feature = "postgres")]
+pub(super) mod publications;
 mod schema;
 #[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) mod statement;

@@ -7,6 +7,7 @@ use futures::future::BoxFuture;
 
 use super::sql::SqlOptions;
 use super::sql::executor::SqlExecutor;
+use super::sql::publications::PgCatalogue;
 use super::sql::statement::{Dialect, SqlRow, SqlStatement};
 use super::{mysql, postgres, sqlite};
 use crate::drivers::find_driver;
@@ -98,7 +99,7 @@ impl SqlDatabase {
 }
 
 #[async_trait]
-impl postgres::PgCatalogue for &SqlDatabase {
+impl PgCatalogue for &SqlDatabase {
     type Error = StoreError;
 
     async fn read_text(

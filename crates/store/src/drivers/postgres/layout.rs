@@ -10,7 +10,7 @@
 use sqlx::postgres::PgConnection;
 use sqlx::{Executor, raw_sql};
 
-use super::publications::{PgCatalogue, SchemaChange};
+use crate::drivers::sql::publications::{PgCatalogue, SchemaChange};
 use crate::url::{BadUrl, StoreUrl};
 
 /// The version of tables with references.
