@@ -29,7 +29,7 @@ mod rethinkdb;
 mod single_flight;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod sql;
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod sql_database;
 #[cfg(feature = "sqlite")]
 mod sqlite;
@@ -55,11 +55,11 @@ pub use memory::Memory;
 pub use mysql::connect_to_mysql;
 #[cfg(feature = "postgres")]
 pub use postgres::connect_to_postgres;
-#[cfg(feature = "postgres")]
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use sql::publications::{PgCatalogue, SchemaChange};
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use sql::statement::{Dialect, SqlRow, SqlStatement, SqlValue};
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub use sql_database::SqlDatabase;
 
 use self::error_logger::ErrorLogger;

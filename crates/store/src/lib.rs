@@ -54,13 +54,15 @@ pub use cursor::Cursor;
 pub use driver_info::DriverInfo;
 #[cfg(feature = "mysql")]
 pub use drivers::connect_to_mysql;
+#[cfg(feature = "postgres")]
+pub use drivers::connect_to_postgres;
 #[cfg(feature = "redis")]
 pub use drivers::redis_clients;
 pub use drivers::{DATABASE_DRIVERS, DRIVERS, Memory, find_driver, open};
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
-pub use drivers::{Dialect, SqlDatabase, SqlRow, SqlStatement, SqlValue};
-#[cfg(feature = "postgres")]
-pub use drivers::{PgCatalogue, SchemaChange, connect_to_postgres};
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+pub use drivers::{
+    Dialect, PgCatalogue, SchemaChange, SqlDatabase, SqlRow, SqlStatement, SqlValue,
+};
 pub use error::{OpenError, StoreError, WatchError};
 pub use intercept::{Interceptor, Request, intercept};
 pub use key::{BadKey, Key, Prefix, Topic};

@@ -2,7 +2,6 @@
 
 mod batches;
 mod connector;
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod dialect;
 mod role;
 mod settings;
@@ -30,7 +29,6 @@ use crate::url::StoreUrl;
 
 use connector::MySqlConnector;
 pub use connector::connect_to_mysql;
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) use dialect::executor;
 
 /// Polling interval of the counters after a change, and the longest one without changes.

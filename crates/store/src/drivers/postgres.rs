@@ -1,7 +1,6 @@
 //! PostgreSQL: a write or a batch is one statement. `NOTIFY` wakes watches and delivers messages.
 
 mod connector;
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod dialect;
 mod layout;
 mod login;
@@ -35,7 +34,6 @@ use crate::url::StoreUrl;
 
 pub use connector::connect_to_postgres;
 use connector::{PgConnector, PgHosts};
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) use dialect::executor;
 use notifications::{NotificationListener, Notifier};
 

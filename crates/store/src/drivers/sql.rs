@@ -6,7 +6,6 @@
 
 mod change_poller;
 mod error_text;
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) mod executor;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 mod hosts;
@@ -19,10 +18,8 @@ mod options;
 mod parameters;
 mod partitions;
 mod pool;
-#[cfg(feature = "postgres")]
 pub(super) mod publications;
 mod schema;
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) mod statement;
 mod store;
 mod tables;
@@ -30,9 +27,7 @@ mod trimmer;
 mod watch;
 
 pub(super) use change_poller::poll;
-#[cfg(any(feature = "mysql", feature = "postgres"))]
-pub(super) use error_text::database_message;
-pub(super) use error_text::error_message;
+pub(super) use error_text::{database_message, error_message};
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(super) use hosts::{Host, HostSettings, Hosts, apply_settings, connect_for_guard};
 #[cfg(any(feature = "mysql", feature = "postgres"))]

@@ -9,12 +9,14 @@ use super::sql::SqlOptions;
 use super::sql::executor::SqlExecutor;
 use super::sql::publications::PgCatalogue;
 use super::sql::statement::{Dialect, SqlRow, SqlStatement};
-use super::{mysql, postgres, sqlite};
 use crate::drivers::find_driver;
 use crate::error::{OpenError, StoreError};
 use crate::paths::with_full_paths;
 use crate::tls_demands;
 use crate::url::{BadUrl, StoreUrl};
+
+/// Built in or not.
+const SQL_DRIVERS: [&str; 3] = ["mysql", "postgres", "sqlite"];
 
 /// An SQL database with a small pool of connections. Each statement is a transaction.
 pub struct SqlDatabase {
@@ -26,7 +28,7 @@ impl SqlDatabase {
     /// Connects once, to check that the database can be used.
     ///
     /// # Errors
-    /// As for the driver. The URL of a database without SQL is a [`BadUrl`].
+    /// As for the driver. The URL of a database without SQL, or without a driver in this build, is a [`BadUrl`].
     pub fn open(url: &StoreUrl) -> BoxFuture<'_, Result<Self, OpenError>> {
         Box::pin(async move {
             if let Some(info) = find_driver(&url.driver) {
@@ -36,9 +38,15 @@ impl SqlDatabase {
             let url = &with_full_paths(url)?;
             let options = SqlOptions::of(url, 1)?;
             let (dialect, executor) = match url.driver.as_str() {
-                "postgres" => (Dialect::Postgres, postgres::executor(url, &options).await),
-                "mysql" => (Dialect::MySql, mysql::executor(url, &options).await),
-                "sqlite" => (Dialect::Sqlite, sqlite::executor(url, &options).await),
+                #[cfg(feature = "postgres")]
+                "postgres" => (Dialect::Postgres, super::postgres::executor(url, &options).await),
+                #[cfg(feature = "mysql")]
+                "mysql" => (Dialect::MySql, super::mysql::executor(url, &options).await),
+                #[cfg(feature = "sqlite")]
+                "sqlite" => (Dialect::Sqlite, super::sqlite::executor(url, &options).await),
+                other if SQL_DRIVERS.contains(&other) => {
+                    return Err(BadUrl::Driver { driver: other.into() }.into());
+                }
                 other => {
                     let why = format!("must be postgres, mysql or sqlite, not {other}");
                     return Err(BadUrl::Part { part: "the scheme", why }.into());

@@ -1,6 +1,5 @@
 //! SQLite: one file, for processes on one machine.
 
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 mod dialect;
 mod file_location;
 mod setup;
@@ -25,7 +24,6 @@ use crate::limits::VALUE_BYTES_MAX;
 use crate::store::Event;
 use crate::url::StoreUrl;
 
-#[cfg(all(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 pub(super) use dialect::executor;
 use setup::SqliteFile;
 

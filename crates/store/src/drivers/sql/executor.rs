@@ -187,6 +187,7 @@ pub(crate) async fn connected_pool<C: SqlDialect>(
 }
 
 /// Binds the values of a statement with their types.
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
 macro_rules! bind_values {
     ($statement:expr) => {{
         use crate::drivers::sql::statement::SqlValue;
@@ -204,6 +205,7 @@ macro_rules! bind_values {
         query
     }};
 }
+#[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(crate) use bind_values;
 
 /// The columns of all rows, as text.

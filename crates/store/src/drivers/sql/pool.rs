@@ -135,7 +135,6 @@ impl<C: Connect> Pool<C> {
     }
 
     /// A separate connection, which does not belong to the pool.
-    #[cfg(feature = "sqlite")]
     pub(crate) async fn connection(&self) -> Result<C::Connection, ConnectError> {
         let late = |_| ConnectError::Timeout(format!("no connection within {:?}", self.timeout));
         tokio::time::timeout(self.timeout, self.connect.connect()).await.map_err(late)?

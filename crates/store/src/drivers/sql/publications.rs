@@ -4,6 +4,7 @@
 //! The queries need no privilege, and name no catalogue or column that PostgreSQL 12 lacks.
 
 use async_trait::async_trait;
+#[cfg(feature = "postgres")]
 use sqlx::{Connection, PgConnection};
 
 /// Publications of all tables, or of the schema in which the table would be created. Tenure truncates no table.
@@ -88,6 +89,7 @@ pub trait PgCatalogue: Send {
     }
 }
 
+#[cfg(feature = "postgres")]
 #[async_trait]
 impl PgCatalogue for PgConnection {
     type Error = sqlx::Error;

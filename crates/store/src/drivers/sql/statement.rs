@@ -40,6 +40,7 @@ pub enum SqlValue {
 /// The columns of a row as text. The statement casts them.
 pub type SqlRow = Vec<Option<String>>;
 
+#[cfg(feature = "postgres")]
 impl SqlValue {
     /// The text format of PostgreSQL; `None`: NULL.
     pub(crate) fn as_text(&self) -> Option<String> {
