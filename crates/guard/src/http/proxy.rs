@@ -82,7 +82,9 @@ impl Upstream {
                     .into(),
             ));
         }
-        let mut client = Client::builder();
+        // Another crate can enable features of reqwest that replace the TLS library, or decompress responses.
+        let mut client =
+            Client::builder().tls_backend_rustls().no_brotli().no_deflate().no_gzip().no_zstd();
         if parsed.scheme() == "http" {
             // Plain HTTP needs no certificates, so it works on a machine without any.
             client = client.tls_certs_only([]);

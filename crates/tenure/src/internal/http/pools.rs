@@ -93,6 +93,13 @@ impl HttpSettings {
 
     fn client(&self, credentials: &Credentials, pool: Pool, number: u64) -> Result<Client, String> {
         let builder = Client::builder()
+            // Another crate can enable features of reqwest that change these defaults. Native TLS cannot use the client's
+            // certificate, and a proxy that compresses delays streams and weakens the `ETag` of a row.
+            .tls_backend_rustls()
+            .no_brotli()
+            .no_deflate()
+            .no_gzip()
+            .no_zstd()
             .user_agent(concat!("tenure/", env!("CARGO_PKG_VERSION")))
             .redirect(reqwest::redirect::Policy::none())
             .no_proxy()
