@@ -5,7 +5,8 @@ use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
-use serde::de::{self, Deserialize, Deserializer, Unexpected, Visitor};
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, Deserialize, Deserializer, MapAccess, Unexpected, Visitor};
 use serde::{Serialize, Serializer};
 
 /// A duration: read as a number of seconds (`30`, `0.5`) or as text (`"30"`, `"30s"`, `"500ms"`, `"5m"`, `"1h30m"`,
@@ -147,7 +148,7 @@ impl<'de> Deserialize<'de> for Seconds {
 
 struct SecondsVisitor;
 
-impl Visitor<'_> for SecondsVisitor {
+impl<'de> Visitor<'de> for SecondsVisitor {
     type Value = Seconds;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -168,6 +169,15 @@ impl Visitor<'_> for SecondsVisitor {
     fn visit_f64<E: de::Error>(self, seconds: f64) -> Result<Seconds, E> {
         let span = Duration::try_from_secs_f64(seconds);
         span.map(Seconds).map_err(|_| E::invalid_value(Unexpected::Float(seconds), &EXPECTED))
+    }
+
+    /// A fraction arrives as a map if any crate of the program enables `arbitrary_precision` of serde_json.
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Seconds, A::Error> {
+        let number = serde_json::Number::deserialize(MapAccessDeserializer::new(map));
+        match number.ok().and_then(|number| number.as_f64()) {
+            Some(seconds) => self.visit_f64(seconds),
+            None => Err(de::Error::invalid_type(Unexpected::Map, &self)),
+        }
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Seconds, E> {
