@@ -154,7 +154,12 @@ fn value(json: Option<&Json>) -> Result<Option<RowValue>, Refusal> {
         BadText::TooDeep { .. } => resource::VALUE_TOO_DEEP,
         _ => resource::VALUE_TOO_LONG,
     };
-    json.map(|json| RowValue::new(json.as_str())).transpose().map_err(refused)
+    let Some(json) = json else { return Ok(None) };
+    let value = RowValue::new(json.as_str()).map_err(refused)?;
+    let out_of_range =
+        Refusal::Invalid { field: "value", why: "has a number that is out of range" };
+    Json::check(json.as_str()).map_err(|_| out_of_range)?;
+    Ok(Some(value))
 }
 
 /// `POST /v1/resources/{kind}/{id}/commit`.

@@ -1,6 +1,6 @@
 //! Tables and their rows.
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::Value;
 use serde_json::value::RawValue;
 use tenure_core::{
@@ -30,6 +30,15 @@ impl Json {
         serde_json::from_str(self.as_str())
     }
 
+    /// Checks that any program can read a text as JSON, whichever features of serde_json it has.
+    ///
+    /// # Errors
+    /// If it is not JSON, or has a number beyond the range of `f64`, which only `arbitrary_precision` accepts.
+    pub fn check(text: &str) -> Result<(), serde_json::Error> {
+        let is_in_range = has_only_finite_numbers(&serde_json::from_str(text)?);
+        if is_in_range { Ok(()) } else { Err(de::Error::custom("number out of range")) }
+    }
+
     /// Any string as JSON; null if it is not valid JSON.
     pub(crate) fn of_text(text: &str) -> Self {
         RawValue::from_string(text.to_owned()).map_or_else(|_| Value::Null.into(), Json)
@@ -38,6 +47,19 @@ impl Json {
     /// Reads it with every digit and in its order. Not possible within a tagged object.
     pub(crate) fn as_written<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         Box::<RawValue>::deserialize(from).map(Json)
+    }
+
+    fn of_value(value: &Value) -> Self {
+        Json(RawValue::from_string(value.to_string()).expect("a value is JSON"))
+    }
+}
+
+fn has_only_finite_numbers(value: &Value) -> bool {
+    match value {
+        Value::Number(number) => number.as_f64().is_some(),
+        Value::Array(items) => items.iter().all(has_only_finite_numbers),
+        Value::Object(members) => members.values().all(has_only_finite_numbers),
+        Value::Null | Value::Bool(_) | Value::String(_) => true,
     }
 }
 
@@ -49,9 +71,11 @@ impl PartialEq for Json {
 
 impl Eq for Json {}
 
+/// With sorted keys, also if a crate of the program enables `preserve_order` of serde_json.
 impl From<Value> for Json {
-    fn from(value: Value) -> Self {
-        Json(RawValue::from_string(value.to_string()).expect("a value is JSON"))
+    fn from(mut value: Value) -> Self {
+        value.sort_all_objects();
+        Json::of_value(&value)
     }
 }
 
@@ -64,7 +88,7 @@ impl From<RowValue> for Json {
 /// Through a value, because raw JSON cannot be read within a tagged object: numbers beyond 64 bits lose digits.
 impl<'de> Deserialize<'de> for Json {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Value::deserialize(from).map(Json::from)
+        Value::deserialize(from).map(|value| Json::of_value(&value))
     }
 }
 

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use tenure_api::{Info, InfoKey, Published, RoleName, RowWritten};
+use tenure_api::{Info, InfoKey, Json, Published, RoleName, RowWritten};
 use tenure_core::{Condition, KeyName, Message, Put, RequestId, Role, RowName, Unready};
 use tenure_service::{Error, Identity, Messages, Service};
 
@@ -52,7 +52,7 @@ impl Embedded {
     ) -> Result<RowWritten, Failure> {
         if let Put::Value { value, .. } = &put {
             // A server reads the value as well. One that is no JSON would make lists of rows unreadable.
-            serde_json::from_str::<serde_json::Value>(value.as_str())
+            Json::check(value.as_str())
                 .map_err(|why| Failure::Refused(Refusal::field("value", why.to_string())))?;
         }
         let row =
