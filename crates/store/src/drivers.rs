@@ -4,6 +4,14 @@
 
 #[cfg(feature = "cassandra")]
 mod cassandra;
+#[cfg(any(
+    feature = "mysql",
+    feature = "nats",
+    feature = "postgres",
+    feature = "redis",
+    feature = "zookeeper"
+))]
+mod crypto_provider;
 mod error_logger;
 #[cfg(feature = "etcd")]
 mod etcd;

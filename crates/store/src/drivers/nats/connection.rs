@@ -19,6 +19,7 @@ use async_nats::{
 use bytes::Bytes;
 use tokio::sync::{broadcast, watch};
 
+use super::super::crypto_provider;
 use super::super::options::{self, jittered};
 use super::super::version::Version;
 use super::setup::PORT;
@@ -388,6 +389,7 @@ async fn connect_options(url: &StoreUrl, timeout: Duration) -> Result<ConnectOpt
     }
     // The client library reads the files itself; reading them here first gives better error messages.
     if options::tls(url)?.is_some() {
+        crypto_provider::install_default();
         connecting = connecting.require_tls(true);
         if let Some(authority) = url.option("ca") {
             connecting = connecting.add_root_certificates(PathBuf::from(authority));

@@ -17,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::error::CommandError;
 use super::scripts;
+use crate::drivers::crypto_provider;
 use crate::drivers::options::Tls;
 
 /// Connections that may be tried within the time limit of one request: to a sentinel and to its master, each twice.
@@ -73,6 +74,7 @@ impl Login {
             .set_redis_settings(login_settings)
             .set_tcp_settings(settings);
         let Some(tls) = &self.tls else { return Client::open(info) };
+        crypto_provider::install_default();
         let client_tls = tls
             .identity
             .clone()

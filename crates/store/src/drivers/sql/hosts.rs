@@ -10,6 +10,7 @@ use futures::future::select_ok;
 use futures::stream::FuturesUnordered;
 
 use super::pool::{Connect, ConnectError};
+use crate::drivers::crypto_provider;
 use crate::drivers::options::{self, Tls};
 use crate::encryption::Encryption;
 use crate::paths::with_full_paths;
@@ -131,6 +132,10 @@ fn read_hosts<H: Host>(url: &StoreUrl) -> Result<Arc<[H]>, BadUrl> {
             None => (Encryption::Preferred, Tls::default()),
         },
     };
+    // In all other modes, sqlx names its provider.
+    if matches!(encryption, Encryption::VerifiedAuthority) {
+        crypto_provider::install_default();
+    }
     let hosts = url.hosts.iter().map(|(name, port)| {
         let settings = HostSettings {
             host: name,

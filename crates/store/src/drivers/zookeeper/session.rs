@@ -5,6 +5,7 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use zookeeper_client::{Client, Connector, Error, MultiWriteError, SessionState, TlsOptions};
 
+use super::super::crypto_provider;
 use super::super::options::Tls;
 use super::super::single_flight::SingleFlight;
 use crate::{StoreError, StoreUrl};
@@ -183,6 +184,7 @@ fn connector(url: &StoreUrl, timeout: Duration, tls: Option<&Tls>) -> Result<Con
         connector = connector.with_auth("digest", format!("{user}:{password}").as_bytes());
     }
     if let Some(tls) = tls {
+        crypto_provider::install_default();
         connector = connector.with_tls(certificates(tls)?);
     }
     Ok(connector)
