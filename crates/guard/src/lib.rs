@@ -47,6 +47,9 @@ pub mod redis;
 #[cfg(feature = "sql")]
 pub mod sql;
 
+use std::error::Error;
+use std::{fmt, iter};
+
 use async_trait::async_trait;
 pub use tenure_core::{LockName, Token};
 
@@ -61,13 +64,9 @@ pub trait Fenced: Send + Sync {
 }
 
 /// Why a token, or the write that came with it, was not accepted.
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum NotAccepted {
     /// A higher token was accepted, so the lock has had another holder: stop. Nothing was written.
-    #[error(
-        "token {token} of lock `{lock}` is stale: a higher one was accepted, so stop the \
-         work under this lock"
-    )]
     Stale {
         /// The lock.
         lock: LockName,
@@ -75,29 +74,21 @@ pub enum NotAccepted {
         token: Token,
     },
     /// Nothing was written. Try again with the same token.
-    #[error("not written: {0}")]
-    Unavailable(#[source] Cause),
+    Unavailable(Cause),
     /// It may have been written. Read the resource, or repeat the write with the same token.
-    #[error(
-        "outcome unknown, it may have been written (read it, or repeat the write with the same \
-         token): {0}"
-    )]
-    Unknown(#[source] Cause),
+    Unknown(Cause),
 }
 
 /// Why a guard could not be installed. Installing it again is always safe.
 #[cfg(any(feature = "redis", feature = "sql"))]
-#[derive(Debug, thiserror::Error)]
+#[derive(Debug)]
 pub enum NotInstalled {
     /// The URL is invalid.
-    #[error("invalid connection settings: {0}")]
-    Url(#[source] Cause),
+    Url(Cause),
     /// The database rejected the user or the statement.
-    #[error("rejected by the database: {0}")]
-    Refused(#[source] Cause),
+    Refused(Cause),
     /// The database cannot be reached.
-    #[error("cannot reach the database: {0}")]
-    Unavailable(#[source] Cause),
+    Unavailable(Cause),
 }
 
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "redis"))]
@@ -110,12 +101,66 @@ impl NotInstalled {
 }
 
 /// The error of the resource, its client library or the operating system.
-pub type Cause = Box<dyn std::error::Error + Send + Sync>;
+pub type Cause = Box<dyn Error + Send + Sync>;
 
 impl NotAccepted {
     fn stale(lock: &LockName, token: Token) -> Self {
         NotAccepted::Stale { lock: lock.clone(), token }
     }
+}
+
+impl fmt::Display for NotAccepted {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            NotAccepted::Stale { lock, token } => write!(
+                f,
+                "token {token} of lock `{lock}` is stale: a higher one was accepted, so stop the \
+                 work under this lock"
+            ),
+            NotAccepted::Unavailable(cause) => write!(f, "not written: {cause}"),
+            NotAccepted::Unknown(cause) => write!(
+                f,
+                "outcome unknown, it may have been written (read it, or repeat the write with the \
+                 same token): {cause}"
+            ),
+        }
+    }
+}
+
+impl Error for NotAccepted {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            NotAccepted::Stale { .. } => None,
+            NotAccepted::Unavailable(cause) | NotAccepted::Unknown(cause) => unshown_source(cause),
+        }
+    }
+}
+
+#[cfg(any(feature = "redis", feature = "sql"))]
+impl fmt::Display for NotInstalled {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            NotInstalled::Url(cause) => write!(f, "invalid connection settings: {cause}"),
+            NotInstalled::Refused(cause) => write!(f, "rejected by the database: {cause}"),
+            NotInstalled::Unavailable(cause) => write!(f, "cannot reach the database: {cause}"),
+        }
+    }
+}
+
+#[cfg(any(feature = "redis", feature = "sql"))]
+impl Error for NotInstalled {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        let (Self::Url(cause) | Self::Refused(cause) | Self::Unavailable(cause)) = self;
+        unshown_source(cause)
+    }
+}
+
+/// The first source that the message of `cause` does not include. Reporters such as anyhow print all sources after the
+/// message, which already has the cause.
+fn unshown_source(cause: &Cause) -> Option<&(dyn Error + 'static)> {
+    let shown = cause.to_string();
+    let mut sources = iter::successors(cause.source(), |source| (*source).source());
+    sources.find(|source| !shown.contains(&source.to_string()))
 }
 
 /// Runs the examples of the Rust library's page. They are here because one of them needs a SQL database.
