@@ -61,7 +61,7 @@ fn check_no_test_features(root: &Path) -> Outcome {
 }
 
 /// Installs rustfmt and clippy if they are missing, as in a minimal toolchain.
-fn install_components(root: &Path) -> Outcome {
+pub(crate) fn install_components(root: &Path) -> Outcome {
     let missing: Vec<&str> = [("fmt", "rustfmt"), ("clippy", "clippy")]
         .into_iter()
         .filter(|(subcommand, _)| !succeeds(cargo(root, &[subcommand, "--version"])))

@@ -13,6 +13,7 @@ mod cross;
 mod dashboard;
 mod demo;
 mod deny;
+mod features;
 mod flakes;
 mod fuzz;
 mod jobs;
@@ -66,6 +67,7 @@ usage: cargo xtask COMMAND
                             run the last release's drivers and tests with the present server and libraries; needs the git history;
                             --all adds its slow tests, the Rust interface, output, data, mixed clusters and earlier releases
   compatibility build       only compile the last release's drivers and Rust tests
+  features [build]          use the Rust libraries in a program that enables awkward features of their dependencies; or only build it
   openstack                 run the recipes for OpenStack in its own programs
   dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
   packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
@@ -115,6 +117,8 @@ fn main() -> ExitCode {
         [newest::INSTALLED, name] => newest::check_installed(name),
         ["python", rest @ ..] => python::run(&root(), rest),
         ["compatibility", parts @ ..] => compatibility::run(&root(), parts),
+        ["features"] => features::run(&root()),
+        ["features", "build"] => features::build(&root()),
         ["openstack"] => openstack::run(&root()),
         ["clients", languages @ ..] => clients::run(&root(), languages),
         ["redis-port", rest @ ..] => redis_port::run(&root(), rest),

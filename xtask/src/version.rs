@@ -4,9 +4,9 @@
 use std::fs;
 use std::path::Path;
 
-use crate::Outcome;
 use crate::step::{cargo, run_command};
 use crate::tidy::Tree;
+use crate::{Outcome, features};
 
 const MANIFEST: &str = "Cargo.toml";
 const BEFORE_ORIGINAL: &str = "[workspace.package]\nversion = \"";
@@ -53,7 +53,8 @@ pub(crate) fn set(root: &Path, version: &str) -> Outcome {
             println!("{}", file.path);
         }
     }
-    run_command(cargo(root, &["update", "--quiet", "--workspace", "--offline"]))
+    run_command(cargo(root, &["update", "--quiet", "--workspace", "--offline"]))?;
+    features::update_lock_file(root)
 }
 
 /// The version in `Cargo.toml`.

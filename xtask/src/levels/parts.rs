@@ -11,7 +11,7 @@ use crate::jobs::Job;
 use crate::rust_tests::{self, TestProgram};
 use crate::tools::Tool;
 use crate::{
-    clients, compatibility, conformance, dashboard, newest, openstack, packages, python,
+    clients, compatibility, conformance, dashboard, features, newest, openstack, packages, python,
     redis_port, torture,
 };
 
@@ -77,7 +77,9 @@ const CI: &[(Stage, &str, &str)] = &[
     // Last, because cargo waits for `lint`.
     (Alone, "compatibility drivers [--all]", "tenure-cli testing/compatibility"),
     (Alone, "compatibility rust [--all]", "tenure-cli testing/compatibility tenure-stand-ins tenure-test-databases"),
+    (Alone, "features", "tenure-cli tenure-test-databases testing/features"),
     (Background, "compatibility build", "tenure-cli testing/compatibility"),
+    (Background, "features build", "tenure-cli tenure-test-databases testing/features"),
     (Background, "lint", "."),
 ];
 
@@ -108,6 +110,7 @@ pub(super) fn tools(level: Level) -> Vec<Tool> {
         redis_port::TOOLS,
         dashboard::TOOLS,
         compatibility::TOOLS,
+        features::TOOLS,
     ];
     let more = [
         redis_port::ALL_LIBRARIES_TOOLS,
