@@ -61,9 +61,6 @@
 //! They do not hold if a program writes rows without checking `engine_id`, if the database loses acknowledged commits in a
 //! failover, or if a row is deleted and created again under its old id while a take without a response is on its way.
 
-#[cfg(not(any(feature = "mysql", feature = "postgres", feature = "sqlite")))]
-compile_error!("tenure-rowlock needs a driver: enable the feature `mysql`, `postgres` or `sqlite`");
-
 mod catalogue;
 mod changes;
 mod database;
