@@ -87,8 +87,8 @@ usage: cargo xtask COMMAND
   bench [--quick] [--write] measure the servers for docs/reference/performance.md; --write updates that page
   bench --cycles [--quick] [--sync-delay LIST] [--round-trip LIST] [--clients LIST] [--beside PATH] ...
                             compare one node with Redis and three with etcd, also on a slower disk and network; see `--help`
-  bench --clients [--quick] [--setups LIST] [--languages LIST] [--loads LIST] [--beside DIRECTORY] [--write]
-                            compare the five client libraries with those of Redis and etcd
+  bench --clients [--quick] [--setups LIST] [--languages LIST] [--loads LIST] [--beside DIRECTORY | --beside-server PATH] [--write]
+                            compare the five client libraries with those of Redis and etcd, and with a lock table in PostgreSQL
   bench --costs [--quick | --check | --write] [--database NAME] [--rows NAME] [--names N] [--program PATH]
                             count the statements and bytes of locks in PostgreSQL, MariaDB, Redis and etcd; see `--help`
   bench --counts            count the server's allocations and system calls for a cycle; the system calls need root

@@ -1,5 +1,5 @@
 // Benchmark takes locks in the turns that docs/design/clients.md defines. A build tag selects the library: tenure,
-// redis or etcd.
+// redis, etcd or table.
 package main
 
 import (

@@ -1,4 +1,5 @@
-//! Compares each client library with a Redis lock library of its language, and that of Go also with etcd's.
+//! Compares each client library with a Redis lock library of its language, and that of Go also with etcd's and with a
+//! plain lock table in PostgreSQL.
 
 mod load;
 mod program;
@@ -7,6 +8,7 @@ mod setup;
 mod table;
 
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use clap::{Parser, ValueEnum};
 use tenure_bench::BenchError;
@@ -21,9 +23,10 @@ use setup::{Endpoint, Setup};
 use table::Comparison;
 
 const COMMAND: &str = "cargo xtask bench --clients";
+const POSTGRES_COMMAND: &str = "cargo xtask bench --clients --setups postgres";
 const TURN_SECONDS: f64 = 1.5;
 
-/// Compares the client libraries with those of Redis and etcd. A LIST has commas between its values.
+/// Compares the client libraries with those of Redis and etcd, and with a plain lock table. A LIST has commas between its values.
 #[derive(Debug, Parser)]
 #[command(bin_name = COMMAND, no_binary_name = true)]
 pub struct ClientOptions {
@@ -39,37 +42,55 @@ pub struct ClientOptions {
     /// Only one round in place of three
     #[arg(long)]
     quick: bool,
-    /// Another checkout, whose libraries take the place of Redis and etcd
+    /// Another checkout, whose libraries take the place of Redis, etcd and the plain table
     #[arg(long, value_name = "DIRECTORY")]
     beside: Option<PathBuf>,
-    /// Replace the figures in the manual and the README
-    #[arg(long, exclusive = true)]
+    /// Another build of the server that takes turns with the others
+    #[arg(long, value_name = "PATH", conflicts_with = "beside")]
+    beside_server: Option<PathBuf>,
+    /// Replace the figures of the measured setups in the manual and the README
+    #[arg(long, conflicts_with_all = ["languages", "loads", "quick", "beside", "beside_server"])]
     write: bool,
 }
 
 /// Starts the servers, measures in turns, and prints Markdown tables. Blocks until it is done.
 ///
 /// # Errors
-/// If a server does not start, a program fails, or the kernel cannot delay syncs.
+/// If a server does not start, a program fails, the kernel cannot delay syncs, or `--write` would fill only a part of a table.
 pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
+    let setups = options.setups.as_deref().unwrap_or(Setup::value_variants());
+    if options.write && setups.contains(&Setup::OneNode) != setups.contains(&Setup::ThreeNodes) {
+        let error =
+            io::Error::other("one-node and three-nodes share a table, so give both or neither");
+        return Err(BenchError::io("--write")(error));
+    }
     let peers = [setting::ETCD, setting::POSTGRES, setting::REDIS];
     let setting = setting::describe(COMMAND, server, &peers, options.rounds());
+    let postgres_setting =
+        setting::describe(POSTGRES_COMMAND, server, &[setting::POSTGRES], options.rounds());
     let mut all = Vec::new();
-    for &setup in options.setups.as_deref().unwrap_or(Setup::value_variants()) {
+    for &setup in setups {
         for &language in options.languages.as_deref().unwrap_or(setup.languages()) {
             let compare = async || options.compare(server, setup, language).await;
             all.extend(with_sync_delay(ZONES.sync, compare)?);
         }
     }
     println!("{}\n\n{setting}", table::all(&all));
-    if options.write {
-        std::fs::write(page::CHART, table::chart(&all)).map_err(BenchError::io(page::CHART))?;
+    if !options.write {
+        return Ok(());
+    }
+    if setups.contains(&Setup::OneNode) {
         let text = format!("{}\n\n{setting}", table::languages(&all));
         page::fill(&Section { place: page::CLIENTS, text })?;
-        let text = format!("{}\n\n{setting}", table::headline(&all));
+        let text = format!("{}\n\n{setting}", table::headline(&all, Setup::OneNode));
         page::fill(&Section { place: page::HEADLINE, text })?;
     }
-    Ok(())
+    if setups.contains(&Setup::Postgres) {
+        let text = format!("{}\n\n{postgres_setting}", table::headline(&all, Setup::Postgres));
+        page::fill(&Section { place: page::POSTGRES_HEADLINE, text })?;
+    }
+    let readme = fs::read_to_string(page::README).map_err(BenchError::io(page::README))?;
+    fs::write(page::CHART, table::chart(&readme)).map_err(BenchError::io(page::CHART))
 }
 
 impl ClientOptions {
@@ -84,7 +105,7 @@ impl ClientOptions {
         setup: Setup,
         language: Language,
     ) -> Result<Vec<Comparison>, BenchError> {
-        let servers = setup.start(server, language).await?;
+        let servers = setup.start(server, self.beside_server.as_deref(), language).await?;
         let start = |checkout: &Path, at: &Endpoint| Program::start(checkout, language, at.clone());
         let mut programs = vec![start(".".as_ref(), &servers.own)?];
         if let Some(checkout) = &self.beside {

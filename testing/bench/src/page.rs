@@ -18,7 +18,7 @@ use crate::{cycles, databases, servers, setting, used_names};
 const COMMAND: &str = "cargo xtask bench";
 const PERFORMANCE: &str = "docs/reference/performance.md";
 pub(crate) const CHART: &str = "docs/performance.svg";
-const README: &str = "README.md";
+pub(crate) const README: &str = "README.md";
 /// Runs of hand-overs and on databases are shorter by this factor, so that the whole run takes only minutes.
 const SHORTER: u32 = 6;
 const LEADER_KILLS_PER_ROUND: usize = 2;
@@ -27,6 +27,7 @@ const LEADER_KILLS_PER_ROUND: usize = 2;
 type Place = (&'static str, &'static str);
 
 pub(crate) const HEADLINE: Place = (README, "figures");
+pub(crate) const POSTGRES_HEADLINE: Place = (README, "postgres-figures");
 pub(crate) const CLIENTS: Place = (PERFORMANCE, "clients");
 const SETTING: Place = (PERFORMANCE, "setting");
 const ONE_NODE: Place = (PERFORMANCE, "one-node");
@@ -147,9 +148,17 @@ mod tests {
 
     #[test]
     fn the_manual_has_the_marks_of_each_section() {
-        for (path, name) in
-            [HEADLINE, CLIENTS, SETTING, ONE_NODE, THREE_NODES, MEMORY, DATABASES, COSTS]
-        {
+        for (path, name) in [
+            HEADLINE,
+            POSTGRES_HEADLINE,
+            CLIENTS,
+            SETTING,
+            ONE_NODE,
+            THREE_NODES,
+            MEMORY,
+            DATABASES,
+            COSTS,
+        ] {
             let page =
                 std::fs::read_to_string(format!("{}/../../{path}", env!("CARGO_MANIFEST_DIR")));
             assert!(filled(&page.unwrap(), name, "").is_some(), "{path} lacks the marks of {name}");

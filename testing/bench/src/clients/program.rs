@@ -6,6 +6,8 @@ use std::process::{Child, Command, Stdio};
 
 use clap::ValueEnum;
 use tenure_bench::BenchError;
+use tenure_bench::process::Process;
+use tenure_bench::spread::micros;
 
 use super::load::{Figures, Load};
 use super::rust_program;
@@ -27,6 +29,7 @@ pub(super) struct Program {
     process: Child,
     language: Language,
     library: &'static str,
+    server: Option<Process>,
     turns: usize,
 }
 
@@ -43,7 +46,8 @@ impl Program {
         };
         let process = language.command(checkout).and_then(spawn);
         let process = process.map_err(BenchError::io(format!("starting {language:?}")))?;
-        let mut program = Program { process, language, library: at.library, turns: 0 };
+        let mut program =
+            Program { process, language, library: at.library, server: at.server, turns: 0 };
         for load in [Load::Free, Load::Contended] {
             program.run(load, language.warm_up_seconds())?;
         }
@@ -64,9 +68,17 @@ impl Program {
         let turn = load.turn(seconds, format!("bench/{}-{}/", self.process.id(), self.turns));
         let pipes = self.process.stdin.as_mut().zip(self.process.stdout.as_mut());
         let (input, output) = pipes.expect("both are piped");
+        let before = self.server.and_then(Process::cpu_time);
         writeln!(input, "{}", serde_json::to_string(&turn)?)?;
         let line = BufReader::new(output).lines().next();
-        Ok(serde_json::from_str(&line.ok_or_else(|| io::Error::other("the program has ended"))??)?)
+        let line = line.ok_or_else(|| io::Error::other("the program has ended"))??;
+        let figures: Figures = serde_json::from_str(&line)?;
+        let after = self.server.and_then(Process::cpu_time);
+        // The rate leaves out the last cycle of each worker.
+        let cycles = figures.cycles_per_second * seconds + turn.workers as f64;
+        let server_cpu_us =
+            after.zip(before).map(|(after, before)| micros(after - before) / cycles);
+        Ok(Figures { server_cpu_us, ..figures })
     }
 }
 

@@ -57,6 +57,7 @@ async fn measure(clients: &[Locker], turn: Arc<Turn>) -> Fallible<Figures> {
         cycles_per_second: in_time as f64 / turn.seconds,
         cpu_us: micros(cpu_time()? - before) / waits.len() as f64,
         wait_p99_ms: Spread::of(waits).summary().p99_us / 1e3,
+        server_cpu_us: None,
     })
 }
 

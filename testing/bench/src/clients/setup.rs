@@ -5,7 +5,8 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use tenure_bench::BenchError;
-use tenure_test_databases::Database;
+use tenure_bench::process::Process;
+use tenure_test_databases::postgres::Postgres;
 
 use super::program::Language;
 use crate::cluster::MEMBERS;
@@ -19,6 +20,8 @@ use crate::servers::{start_cluster, start_etcd, start_redis, start_with_defaults
 
 pub(super) const ETCD: &str = "etcd";
 pub(super) const REDIS: &str = "Redis";
+/// The plain lock table in PostgreSQL.
+pub(super) const TABLE: &str = "table";
 pub(super) const TENURE: &str = "Tenure";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -32,6 +35,8 @@ pub(super) enum Setup {
 pub(super) struct Endpoint {
     pub(super) library: &'static str,
     pub(super) url: String,
+    /// Only of a single Tenure server.
+    pub(super) server: Option<Process>,
 }
 
 /// Dropping this ends them.
@@ -54,41 +59,55 @@ impl Setup {
         if self == Setup::OneNode { Language::value_variants() } else { &[Language::Go] }
     }
 
-    /// Only the program for Go has etcd's library. All others are compared with one Redis.
+    /// Only the program for Go has etcd's library and the plain table. All others are compared with one Redis.
     pub(super) async fn start(
         self,
         program: &Path,
+        other_build: Option<&Path>,
         language: Language,
     ) -> Result<Servers, BenchError> {
-        let mut servers = match self {
-            Setup::OneNode => Servers::of_one(program, None).await?,
-            Setup::ThreeNodes => Servers::of_cluster(program).await?,
-            Setup::Postgres => Servers::of_one(program, Some("postgres")).await?,
-        };
-        match (self, language) {
-            (Setup::OneNode, Language::Go) => {
+        let postgres = (self == Setup::Postgres).then(|| Postgres::start(&[]));
+        let postgres = postgres.transpose().map_err(failed)?;
+        let mut servers = self.start_tenure(program, postgres.as_ref()).await?;
+        match (self, language, &postgres) {
+            (Setup::OneNode, Language::Go, _) => {
                 servers.add_redis()?;
                 servers.add_etcd(1).await?;
             }
-            (Setup::ThreeNodes, Language::Go) => servers.add_etcd(MEMBERS).await?,
+            (Setup::ThreeNodes, Language::Go, _) => servers.add_etcd(MEMBERS).await?,
+            (_, Language::Go, Some(postgres)) => {
+                let url = create_database(postgres)?;
+                servers.peers.push(Endpoint { library: TABLE, url, server: None });
+            }
             _ => servers.add_redis()?,
         }
+        if let Some(program) = other_build {
+            let other = self.start_tenure(program, postgres.as_ref()).await?;
+            servers.peers.push(other.own);
+            servers.running.extend(other.running);
+        }
+        servers.running.push(Box::new(postgres));
         Ok(servers)
+    }
+
+    async fn start_tenure(
+        self,
+        program: &Path,
+        postgres: Option<&Postgres>,
+    ) -> Result<Servers, BenchError> {
+        if self == Setup::ThreeNodes {
+            return Servers::of_cluster(program).await;
+        }
+        let store = postgres.map(create_database).transpose()?;
+        let (server, _) = start_with_defaults(program, store.as_deref()).await?;
+        Ok(Servers::new(server.options().url, Some(server.process()), server))
     }
 }
 
 impl Servers {
-    fn new(url: String, running: impl Any) -> Self {
-        let own = Endpoint { library: TENURE, url };
+    fn new(url: String, server: Option<Process>, running: impl Any) -> Self {
+        let own = Endpoint { library: TENURE, url, server };
         Servers { own, peers: Vec::new(), running: vec![Box::new(running)] }
-    }
-
-    async fn of_one(program: &Path, database: Option<&str>) -> Result<Self, BenchError> {
-        let database = database.map(|name| Database::named(name).expect("it is known").start());
-        let database = database.transpose().map_err(failed)?;
-        let (server, _) =
-            start_with_defaults(program, database.as_ref().map(|it| &*it.url)).await?;
-        Ok(Servers::new(server.options().url, (server, database)))
     }
 
     async fn of_cluster(program: &Path) -> Result<Self, BenchError> {
@@ -97,12 +116,13 @@ impl Servers {
         until_serving(&members).await?;
         let members = Vec::from_iter(members.iter().map(|node| node.server.clone()));
         let url = nodes[agreed_leader(&members).await? - 1].options().url;
-        Ok(Servers::new(url, (nodes, network)))
+        Ok(Servers::new(url, None, (nodes, network)))
     }
 
     fn add_redis(&mut self) -> Result<(), BenchError> {
         let (server, redis) = start_redis()?;
-        self.peers.push(Endpoint { library: REDIS, url: format!("redis://{}", redis.address) });
+        let url = format!("redis://{}", redis.address);
+        self.peers.push(Endpoint { library: REDIS, url, server: None });
         self.running.push(Box::new(server));
         Ok(())
     }
@@ -111,8 +131,14 @@ impl Servers {
         let mut network = Network::new(ZONES.round_trip);
         let (cluster, members) = start_etcd(count, &mut network).await?;
         let url = members[find_leader(&members).await?].url.clone();
-        self.peers.push(Endpoint { library: ETCD, url });
+        self.peers.push(Endpoint { library: ETCD, url, server: None });
         self.running.push(Box::new((cluster, network)));
         Ok(())
     }
+}
+
+/// Returns its URL. Two builds of Tenure in one database would act as two servers of one service.
+fn create_database(postgres: &Postgres) -> Result<String, BenchError> {
+    let database = postgres.fresh_database().map_err(failed)?;
+    Ok(format!("postgres://{}@127.0.0.1:{}/{database}", postgres.login(), postgres.port))
 }

@@ -1,13 +1,21 @@
 //! The tables and the chart of the comparison of libraries.
 
+use clap::ValueEnum;
+
 use super::load::{Figures, Load};
 use super::program::Language;
-use super::setup::{ETCD, REDIS, Setup, TENURE};
-use crate::chart::bars;
+use super::setup::{ETCD, REDIS, Setup, TABLE, TENURE};
+use crate::chart::{BarGroup, bars};
 use crate::markdown::{grouped, table};
 
 const HEADING: [&str; 6] =
     ["language", "load", "cycles/s", "ratio", "p99 wait, ms", "client's CPU, µs"];
+
+/// A library in a table of the README, and the heading of its column.
+type Column = (&'static str, &'static str);
+
+const BUILT_IN_PEERS: &[Column] = &[(ETCD, "etcd's `Mutex`"), (REDIS, "redsync on Redis")];
+const POSTGRES_PEERS: &[Column] = &[(TABLE, "plain lock table")];
 
 /// The medians of the libraries that took turns under one load.
 pub(super) struct Comparison {
@@ -20,42 +28,42 @@ pub(super) struct Comparison {
 
 /// A table for each setup and peer.
 pub(super) fn all(comparisons: &[Comparison]) -> String {
+    let heading = [HEADING.as_slice(), &["server's CPU, µs"]].concat();
+    let peers =
+        [(REDIS, REDIS), (ETCD, ETCD), (TABLE, "the plain table"), (TENURE, "the other build")];
     let mut tables = Vec::new();
     for of_setup in comparisons.chunk_by(|a, b| a.setup == b.setup) {
-        for (peer, name) in [(REDIS, REDIS), (ETCD, ETCD), (TENURE, "the other checkout")] {
-            let rows: Vec<_> = of_setup.iter().filter_map(|it| it.row(peer)).collect();
+        for (peer, name) in peers {
+            let rows: Vec<_> = of_setup.iter().filter_map(|it| it.row_with_server(peer)).collect();
             if !rows.is_empty() {
-                let (setup, table) = (of_setup[0].setup.name(), table(&HEADING, 2, rows));
-                tables.push(format!("**{setup}**, Tenure / {name}:\n\n{table}"));
+                let setup = of_setup[0].setup.name();
+                tables
+                    .push(format!("**{setup}**, Tenure / {name}:\n\n{}", table(&heading, 2, rows)));
             }
         }
     }
     tables.join("\n\n")
 }
 
-/// The table of the README.
-pub(super) fn headline(comparisons: &[Comparison]) -> String {
-    let row = |it: &Comparison| {
-        let load = it.headline_load()?;
+/// The table of the README that has the rows of `setup`.
+pub(super) fn headline(comparisons: &[Comparison], setup: Setup) -> String {
+    let peers = headline_peers(setup);
+    let row = |it: &Comparison| -> Option<Vec<String>> {
         let cell = |it: Figures| format!("{} ({} ms)", grouped(it.cycles_per_second), wait(it));
-        let cells =
-            [Some(it.own), it.peer(ETCD), it.peer(REDIS)].map(|it| it.map_or("–".into(), cell));
-        Some([it.setup.name().to_owned(), load.to_owned()].into_iter().chain(cells).collect())
+        let mut cells =
+            vec![it.setup.name().to_owned(), it.headline_load()?.to_owned(), cell(it.own)];
+        cells.extend(peers.iter().map(|peer| it.peer(peer.0).map_or("–".to_owned(), cell)));
+        Some(cells)
     };
-    let heading =
-        ["locks a second (p99 wait)", "load", "Tenure", "etcd's `Mutex`", "redsync on Redis"];
-    table(&heading, 2, comparisons.iter().filter_map(row))
+    let mut heading = vec!["locks a second (p99 wait)", "load", TENURE];
+    heading.extend(peers.iter().map(|peer| peer.1));
+    let shown = comparisons.iter().filter(|it| headline_peers(it.setup) == peers);
+    table(&heading, 2, shown.filter_map(row))
 }
 
-/// The rates of the [`headline`] as SVG.
-pub(super) fn chart(comparisons: &[Comparison]) -> String {
-    let group = |it: &Comparison| {
-        let all = [("Tenure", Some(it.own)), (ETCD, it.peer(ETCD)), (REDIS, it.peer(REDIS))];
-        let rates =
-            all.iter().filter_map(|&(name, figures)| Some((name, figures?.cycles_per_second)));
-        Some((format!("{}, {}", it.setup.name(), it.headline_load()?), rates.collect()))
-    };
-    bars("Cycles a second from Go", &Vec::from_iter(comparisons.iter().filter_map(group)))
+/// The rates of each [`headline`] as SVG. They are read from the README, because a run may measure only one table.
+pub(super) fn chart(readme: &str) -> String {
+    bars("Cycles a second from Go", &Vec::from_iter(readme.lines().filter_map(parse_rates)))
 }
 
 /// The table of the manual: each language on one node, beside Redis.
@@ -69,7 +77,10 @@ pub(super) fn languages(comparisons: &[Comparison]) -> String {
 impl Comparison {
     fn headline_load(&self) -> Option<&'static str> {
         match (self.language, self.setup, self.load) {
-            (Language::Go, Setup::OneNode, Load::Alone) => Some("1 worker, free locks"),
+            (Language::Go, Setup::OneNode | Setup::Postgres, Load::Alone) => {
+                Some("1 worker, free locks")
+            }
+            (Language::Go, Setup::Postgres, Load::Few) => Some("16 workers, free locks"),
             (Language::Go, _, Load::Free) => Some("64 workers, free locks"),
             (Language::Go, _, Load::Contended) => Some("64 workers on 16 locks"),
             _ => None,
@@ -92,8 +103,54 @@ impl Comparison {
             both(|it| grouped(it.cpu_us)),
         ])
     }
+
+    fn row_with_server(&self, library: &str) -> Option<Vec<String>> {
+        let cell = |it: Figures| it.server_cpu_us.map_or("–".to_owned(), grouped);
+        let mut row = self.row(library)?;
+        row.push(format!("{} / {}", cell(self.own), cell(self.peer(library)?)));
+        Some(row)
+    }
+}
+
+fn headline_peers(setup: Setup) -> &'static [Column] {
+    if setup == Setup::Postgres { POSTGRES_PEERS } else { BUILT_IN_PEERS }
+}
+
+/// `None` unless the line is a row of a [`headline`].
+fn parse_rates(line: &str) -> Option<BarGroup> {
+    let mut cells = line.strip_prefix("| ")?.split(" | ");
+    let name = cells.next()?;
+    let setup = *Setup::value_variants().iter().find(|it| it.name() == name)?;
+    let heading = format!("{name}, {}", cells.next()?);
+    let libraries = [TENURE].into_iter().chain(headline_peers(setup).iter().map(|peer| peer.0));
+    let rates = libraries.zip(cells).filter_map(|(library, cell)| {
+        Some((library, cell.split_once(' ')?.0.replace(',', "").parse::<f64>().ok()?))
+    });
+    Some((heading, rates.collect()))
 }
 
 fn wait(Figures { wait_p99_ms, .. }: Figures) -> String {
     if wait_p99_ms < 10.0 { format!("{wait_p99_ms:.1}") } else { grouped(wait_p99_ms) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn comparison(setup: Setup, peer: &'static str) -> Comparison {
+        let own =
+            Figures { cycles_per_second: 2e3, wait_p99_ms: 1.0, cpu_us: 1.0, server_cpu_us: None };
+        let peers = vec![(peer, Figures { cycles_per_second: 500.0, ..own })];
+        Comparison { setup, language: Language::Go, load: Load::Free, own, peers }
+    }
+
+    #[test]
+    fn chart_has_the_rates_of_each_table_of_the_readme() {
+        let all = [comparison(Setup::ThreeNodes, ETCD), comparison(Setup::Postgres, TABLE)];
+        for it in &all {
+            let groups = Vec::from_iter(headline(&all, it.setup).lines().filter_map(parse_rates));
+            let heading = format!("{}, 64 workers, free locks", it.setup.name());
+            assert_eq!(groups, [(heading, vec![(TENURE, 2e3), (it.peers[0].0, 500.0)])]);
+        }
+    }
 }
