@@ -32,13 +32,13 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
             servers::install_named(&["postgres"])?;
             (&[], &[])
         }
-        Some("--cycles" | "--names" | "--restarts") => (&[], &[]),
+        Some("--cycles" | "--restarts") => (&[], &[]),
         Some("--costs") => return measure_costs(root, arguments),
         Some("--counts") => {
             count_allocations(root)?;
             (&[], &[Tool::Program("perf", "linux-perf")])
         }
-        Some("--idle" | "--pool") => (&["postgres"], &[]),
+        Some("--idle" | "--names" | "--pool") => (&["postgres"], &[]),
         Some("--teams") => (&["postgres", "mysql"], &[]),
         Some(other) => return Err(format!("unknown benchmark `{other}`")),
     };

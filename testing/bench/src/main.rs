@@ -85,7 +85,7 @@ fn measure(program: &str, arguments: Arguments) -> Result<(), Box<dyn Error>> {
             let holders = if arguments.is_quick { 200 } else { 5_000 };
             println!("{}", idle::run(&plan, &arguments.urls, holders)?);
         }
-        Some("--names") => println!("{}", used_names::run(&plan)?),
+        Some("--names") => println!("{}", used_names::run(&plan, &arguments.urls)?),
         Some("--pool") => println!("{}", pool::run(&plan, &arguments.urls)?),
         Some("--teams") => println!("{}", teams::run(&plan, &arguments.urls)?),
         Some("--restarts") => {

@@ -68,7 +68,7 @@ pub fn run(
     report(SETTING, format!("{setting} A disk sync takes {:.0} µs.", micros(sync)))?;
     report(ONE_NODE, format!("{}\n\n{hand_over}", tables.one_node))?;
     report(THREE_NODES, format!("{}\n\n{fail_over}", tables.three_nodes))?;
-    report(MEMORY, format!("{memory}\n{}", used_names::run(plan)?))?;
+    report(MEMORY, format!("{memory}\n{}", used_names::run(plan, &[])?))?;
     let period = plan.period / SHORTER;
     report(DATABASES, on_own_thread(async || databases::rates(urls, plan.rounds, period).await)?)
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tenure_bench::contender::{Client, Contender};
+use tenure_bench::process::Process;
 use tenure_bench::spread::median;
 use tenure_bench::{BenchError, on_own_thread};
 
@@ -17,16 +18,43 @@ const WORKERS: usize = 64;
 const STEPS: usize = 16;
 const MIB: f64 = (1 << 20) as f64;
 
-/// Starts a server, and returns two sentences on its memory. Blocks until it is done.
+/// Returns sentences on the memory of a server with the built-in storage, and of one over each PostgreSQL in `urls`. Blocks
+/// until it is done.
 ///
 /// # Errors
 /// If the server does not start, ends, or rejects a request.
-pub fn run(plan: &Match) -> Result<String, BenchError> {
+pub fn run(plan: &Match, urls: &[String]) -> Result<String, BenchError> {
+    let mut sentences = vec![on_built_in_storage(plan)?];
+    for url in urls.iter().filter(|url| url.starts_with("postgres")) {
+        sentences.push(over_postgres(plan, url)?);
+    }
+    Ok(sentences.join("\n"))
+}
+
+fn over_postgres(plan: &Match, url: &str) -> Result<String, BenchError> {
+    on_own_thread(async || {
+        let (server, _) = servers::start_with_defaults(&plan.program, Some(url)).await?;
+        let library = Library::connect(&server.options()).await?;
+        let names = plan.held_locks / 2;
+        let before = resident_bytes(server.process())?;
+        use_names(&library, 0..names).await?;
+        let first = resident_bytes(server.process())?;
+        use_names(&library, names..2 * names).await?;
+        let second = resident_bytes(server.process())?;
+        Ok(format!(
+            "Over PostgreSQL, it grows by {} bytes for each of the first {} names, and by {} for each further one.",
+            grouped((first - before) / names as f64),
+            grouped(names as f64),
+            grouped((second - first) / names as f64),
+        ))
+    })
+}
+
+fn on_built_in_storage(plan: &Match) -> Result<String, BenchError> {
     on_own_thread(async || {
         let (server, _) = servers::start_with_defaults(&plan.program, None).await?;
         let (library, process) = (Library::connect(&server.options()).await?, server.process());
-        let ended = || BenchError::answer("reading the memory", "nothing, because it has ended");
-        let read = || process.resident_bytes().map(|bytes| bytes as f64).ok_or_else(ended);
+        let read = || resident_bytes(process);
         let (names, mut levels) = (plan.held_locks / 2, vec![read()?]);
         for step in 0..STEPS {
             use_names(&library, step * names..(step + 1) * names).await?;
@@ -44,6 +72,14 @@ pub fn run(plan: &Match) -> Result<String, BenchError> {
             process.peak_bytes().ok_or_else(ended)? as f64 / MIB,
         ))
     })
+}
+
+fn resident_bytes(process: Process) -> Result<f64, BenchError> {
+    process.resident_bytes().map(|bytes| bytes as f64).ok_or_else(ended)
+}
+
+fn ended() -> BenchError {
+    BenchError::answer("reading the memory", "nothing, because it has ended")
 }
 
 async fn use_names(library: &Library, numbers: Range<usize>) -> Result<(), BenchError> {
