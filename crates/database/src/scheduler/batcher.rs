@@ -33,18 +33,25 @@ pub(crate) struct Batcher<R: Batchable> {
 
 struct Member<R: Batchable> {
     request: R,
-    /// A batch has taken the request, or the request should start one.
-    wakeup: Arc<Notify>,
+    signals: Arc<Signals>,
     reply: oneshot::Sender<MemberResult<R>>,
+}
+
+/// They are separate so that a delayed request, which is the usual one, is woken only by its reply.
+#[derive(Default)]
+struct Signals {
+    /// The request should start a batch.
+    due: Notify,
+    /// A batch has taken the request, so it needs no slot.
+    taken: Notify,
 }
 
 /// The caller's side of a [`Member`]. Dropping it withdraws a request that still waits.
 struct Membership<'a, R: Batchable> {
     queue: &'a SharedQueue<R>,
     id: MemberId,
-    wakeup: Arc<Notify>,
+    signals: Arc<Signals>,
     delayed_until: Option<Moment>,
-    reply: oneshot::Receiver<MemberResult<R>>,
 }
 
 /// The slot of a batch. Dropping it starts the next batch.
@@ -95,8 +102,19 @@ impl<R: Batchable> Batcher<R> {
         keys_max: usize,
     ) -> MemberResult<R> {
         let runtime = &self.scheduler.runtime;
-        let mut member = self.join(call, request);
-        if let Some(slot) = self.wait_for_slot(call, &member).await? {
+        let (sender, mut reply) = oneshot::channel();
+        let member = self.join(call, request, sender);
+        // Another request of the batch may be the cause of an error.
+        let result_of = |result: MemberResult<R>| match result {
+            Err(error) if !error.is_unknown() && runtime.now() < call.deadline => Ok(None),
+            result => result,
+        };
+        let slot = tokio::select! {
+            biased;
+            slot = self.wait_for_slot(call, &member) => slot?,
+            result = &mut reply => return result_of(result?),
+        };
+        if let Some(slot) = slot {
             let batch = member.queue.lock().start(&member.id, keys_max, runtime.now());
             let slot = BatchSlot { queue: member.queue.clone(), first: member.id.clone(), slot };
             match batch.len() {
@@ -105,26 +123,27 @@ impl<R: Batchable> Batcher<R> {
                 _ => runtime.spawn(Box::pin(slot.send(batch, self.target.clone()))),
             }
         }
-        match (&mut member.reply).await? {
-            // Another request of the batch may be the cause.
-            Err(error) if !error.is_unknown() && runtime.now() < call.deadline => Ok(None),
-            result => result,
-        }
+        result_of(reply.await?)
     }
 
-    fn join(&self, call: &Call<'_>, request: &R) -> Membership<'_, R> {
+    fn join(
+        &self,
+        call: &Call<'_>,
+        request: &R,
+        reply: oneshot::Sender<MemberResult<R>>,
+    ) -> Membership<'_, R> {
         let flow = call.flows.most_urgent();
         let expects_others = flow.activity == Activity::KeepAliveRound;
         let id = MemberId::new(flow, call.order.1);
         let queue = if id.has_top_priority() { &self.renewals } else { &self.others };
-        let ((sender, reply), wakeup) = (oneshot::channel(), Arc::new(Notify::new()));
-        let member = Member { request: request.clone(), wakeup: wakeup.clone(), reply: sender };
+        let signals = Arc::<Signals>::default();
+        let member = Member { request: request.clone(), signals: signals.clone(), reply };
         let now = self.scheduler.runtime.now();
         let mut locked = queue.lock();
         locked.push(id.clone(), request.value_bytes(), member);
         let delayed_until =
             if expects_others { Some(now + BATCH_DELAY_MAX) } else { locked.busy_until(now) };
-        Membership { queue, id, wakeup, delayed_until, reply }
+        Membership { queue, id, signals, delayed_until }
     }
 
     /// `None`: a batch has taken the request. After an error none will.
@@ -134,11 +153,11 @@ impl<R: Batchable> Batcher<R> {
         member: &Membership<'_, R>,
     ) -> Result<Option<CallSlot>, CallError> {
         if let Some(until) = member.delayed_until {
-            self.scheduler.runtime.until(until, member.wakeup.notified()).await;
+            self.scheduler.runtime.until(until, member.signals.due.notified()).await;
         }
         let taken = async {
-            while member.queue.lock().is_waiting(&member.id) {
-                member.wakeup.notified().await;
+            if member.queue.lock().is_waiting(&member.id) {
+                member.signals.taken.notified().await;
             }
         };
         tokio::select! {
@@ -154,7 +173,7 @@ impl<R: Batchable> Batcher<R> {
 
 impl<R: Batchable> BatchSlot<R> {
     async fn send(self, batch: Vec<Member<R>>, target: Arc<R::Target>) {
-        batch.iter().for_each(|member| member.wakeup.notify_one());
+        batch.iter().for_each(|member| member.signals.taken.notify_one());
         let (requests, replies): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|member| (member.request, member.reply)).unzip();
         let results = self.slot.run(R::send_all(requests, &target)).await;
@@ -181,7 +200,7 @@ impl<R: Batchable> Drop for BatchSlot<R> {
     fn drop(&mut self) {
         let now = self.slot.scheduler.runtime.now();
         if let Some(next) = self.queue.lock().end(&self.first, now) {
-            next.wakeup.notify_one();
+            next.signals.due.notify_one();
         }
     }
 }
