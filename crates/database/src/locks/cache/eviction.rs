@@ -60,7 +60,7 @@ impl Locks {
         let idle = IdleLock::of(&name, snapshot, &state.summary, state.resync);
         let mut index = self.index.lock();
         index.update(&name, &state.summary, &idle.summary());
-        index.idle.insert(name.clone(), idle);
+        index.idle.insert(name.clone(), Box::new(idle));
         drop((index, state));
         self.timers.set(&name, None);
         entries.remove(&name);

@@ -17,8 +17,8 @@ use crate::locks::cache::snapshot::RecordSummary;
 pub(crate) struct LockIndex {
     /// Each has a name; `None` is the bound of a search. Ended leases have their short keys.
     leases: BTreeSet<(LeaseKey, Option<LockName>)>,
-    /// Such a lock has no entry, or one that has not read the record yet.
-    pub(crate) idle: BTreeMap<LockName, IdleLock>,
+    /// Such a lock has no entry, or one that has not read the record yet. Boxed, because rising names leave the map's nodes half empty.
+    pub(crate) idle: BTreeMap<LockName, Box<IdleLock>>,
     /// The locks of each session that it is asked to release.
     recalls: LocksBy<SessionId>,
     sessions: LocksBy<SessionId>,

@@ -180,7 +180,7 @@ impl Locks {
     }
 
     /// Returns false if the state is not newer.
-    fn observe_in(
+    pub(super) fn observe_in(
         &self,
         name: &LockName,
         state: &mut EntryState,
@@ -190,14 +190,18 @@ impl Locks {
         if self.context.has(InjectedBug::CountsAnewWithEachRevision) {
             state.deadlines = Default::default();
         }
+        let is_stored = snapshot.record.is_some();
+        let was_stored = state.last_snapshot().map(|last| last.record.is_some());
         let Some(before) = state.observe(snapshot) else { return false };
         state.resync = self.resync.load(Relaxed);
         let mut index = self.index.lock();
-        let idle = index.idle.remove(name);
+        let idle = if was_stored.is_none() { index.idle.remove(name) } else { None };
+        let was_stored = was_stored.unwrap_or(idle.is_some());
         let before = idle.as_ref().map_or(before, |idle| idle.summary());
         index.update(name, &before, &state.summary);
         drop(index);
-        if self.context.scope == Scope::All {
+        // Only a stored record has timers.
+        if self.context.scope == Scope::All && (was_stored || is_stored) {
             // Either the read was late, or the database has lost writes. Another read tells.
             let went_back = idle.is_some_and(|idle| idle.order > order);
             self.context
@@ -205,7 +209,7 @@ impl Locks {
                 .rereads
                 .set_subject(name.clone(), went_back.then(|| self.context.now()));
             self.context.schedule_checkpoint(TimerSubject::Lock(name.clone()), state.countdown());
-            if before.unused || state.summary.unused {
+            if was_stored && before.unused || state.summary.unused {
                 self.schedule_deletion(name, state);
             }
         }
@@ -234,11 +238,13 @@ impl Locks {
         flows: &Flows,
         name: &LockName,
     ) -> Result<Arc<RecordMetadata>, SubmitError> {
-        let entry = self.known_entry(name);
-        if self.index.lock().idle.contains_key(name) {
-            return Ok(self.current_content(flows, name).await?.metadata);
+        let of_entry = |entry: Arc<LockEntry>| {
+            Some(entry.state.lock().last_snapshot()?.content.metadata.clone())
+        };
+        if let Some(metadata) = self.known_entry(name).and_then(of_entry) {
+            return Ok(metadata);
         }
-        Ok(entry.map(|entry| entry.state.lock().summary.metadata.clone()).unwrap_or_default())
+        Ok(self.current_content(flows, name).await?.metadata)
     }
 
     /// The state of a record, read at `newest` or later. `None`: any known state will do.

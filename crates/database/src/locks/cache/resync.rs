@@ -69,13 +69,13 @@ impl Locks {
             }
             known >= order
         };
-        let entry = self.known_entry(name);
-        if let Some(idle) = self.index.lock().idle.get_mut(name) {
-            return compare(idle.order, &mut idle.resync);
-        }
-        entry.is_some_and(|entry| {
+        let of_entry = self.known_entry(name).and_then(|entry| {
             let state = &mut *entry.state.lock();
-            state.snapshot.as_ref().is_some_and(|known| compare(known.order(), &mut state.resync))
+            Some(compare(state.snapshot.as_ref()?.order(), &mut state.resync))
+        });
+        of_entry.unwrap_or_else(|| {
+            let idle = &mut self.index.lock().idle;
+            idle.get_mut(name).is_some_and(|idle| compare(idle.order, &mut idle.resync))
         })
     }
 }
