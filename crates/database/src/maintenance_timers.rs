@@ -6,6 +6,7 @@ use tenure_core::LockName;
 use tenure_runtime::Moment;
 use tenure_store::{Key, Revision};
 
+use crate::locks::stored::record::{lock_key, lock_of};
 use crate::timers::Timers;
 
 /// Gives each server another order, so that it usually sees the write of another before it would make the same.
@@ -20,19 +21,53 @@ pub(crate) struct MaintenanceTimers {
     /// When to check whether a page is still needed.
     pub(crate) pages: Timers<Key>,
     /// Records of idle locks, ended sessions and deleted rows. Each is deleted only if it still has this revision.
-    pub(crate) deletions: Timers<Key, Revision>,
+    pub(crate) deletions: Timers<RecordName, Revision>,
+}
+
+/// A lock is named without its key, because a server keeps the names of all idle locks anyway.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum RecordName {
+    Lock(LockName),
+    Other(Key),
+}
+
+impl RecordName {
+    pub(crate) fn into_key(self) -> Key {
+        match self {
+            RecordName::Lock(name) => lock_key(&name),
+            RecordName::Other(key) => key,
+        }
+    }
+}
+
+impl From<LockName> for RecordName {
+    fn from(name: LockName) -> Self {
+        RecordName::Lock(name)
+    }
+}
+
+impl From<Key> for RecordName {
+    fn from(key: Key) -> Self {
+        lock_of(&key).map_or(RecordName::Other(key), RecordName::Lock)
+    }
 }
 
 impl MaintenanceTimers {
     /// Seeing the same revision again does not postpone its deletion.
-    pub(crate) fn schedule_deletion(&self, key: Key, revision: Revision, at: Moment) {
-        self.deletions.update(key, |timer| {
+    pub(crate) fn schedule_deletion(
+        &self,
+        record: impl Into<RecordName>,
+        revision: Revision,
+        at: Moment,
+    ) {
+        self.deletions.update(record.into(), |timer| {
             timer.filter(|(_, known)| *known == revision).or(Some((at, revision)))
         });
     }
 
     /// Keeps the deletion of a revision above `order`.
-    pub(crate) fn cancel_deletion(&self, key: Key, order: u64) {
-        self.deletions.update(key, |timer| timer.filter(|(_, known)| known.order() > order));
+    pub(crate) fn cancel_deletion(&self, record: impl Into<RecordName>, order: u64) {
+        self.deletions
+            .update(record.into(), |timer| timer.filter(|(_, known)| known.order() > order));
     }
 }

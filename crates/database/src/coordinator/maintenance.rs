@@ -75,7 +75,9 @@ impl Coordinator {
                 .deletions
                 .postpone_next(started_at, self.context.now() + RETRY_DELAY)
         });
-        let deletions = due.take(count).map(|(key, revision)| self.delete_record(key, revision));
+        let deletions = due
+            .take(count)
+            .map(|(record, revision)| self.delete_record(record.into_key(), revision));
         let results: Vec<bool> = stream::iter(deletions).buffer_unordered(at_once).collect().await;
         (results.len(), results.iter().filter(|is_deleted| **is_deleted).count())
     }

@@ -18,7 +18,7 @@ type PositionOf = Box<dyn Fn(&Cursor) -> Position + Send>;
 pub(super) struct Entry {
     cursor: Cursor,
     write: Option<PartitionOffset>,
-    changes: Vec<Change>,
+    changes: Box<[Change]>,
     /// When the write was observed. Its own time is that of another machine.
     seen_at: WallTime,
 }
@@ -99,7 +99,8 @@ impl ChangeBuffer {
         }
         let number = self.next();
         changes.iter().for_each(|change| self.sessions.add(number, change));
-        let entry = Entry { cursor: self.end.clone(), write, changes, seen_at: now };
+        let entry =
+            Entry { cursor: self.end.clone(), write, changes: changes.into(), seen_at: now };
         self.bytes += entry.bytes();
         self.entries.push_back(entry);
         self.forget_old(now);

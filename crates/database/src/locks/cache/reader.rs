@@ -222,13 +222,13 @@ impl Locks {
         let is_disposable = state.summary.unused
             && state.summary.state.job().is_none()
             && self.context.token_floor(snapshot.order()) >= state.summary.state.tokens_used();
-        let (maintenance, key) = (&self.context.maintenance, lock_key(name));
+        let maintenance = &self.context.maintenance;
         match snapshot.expected {
             Expected::Revision(revision) if is_disposable => {
                 let kept = long_timer(IDLE_RETENTION) + self.context.jitter(MAINTENANCE_JITTER);
-                maintenance.schedule_deletion(key, revision, snapshot.seen_at + kept);
+                maintenance.schedule_deletion(name.clone(), revision, snapshot.seen_at + kept);
             }
-            _ => maintenance.cancel_deletion(key, snapshot.order()),
+            _ => maintenance.cancel_deletion(name.clone(), snapshot.order()),
         }
     }
 
