@@ -48,7 +48,7 @@ pub(super) async fn send(
 ) -> Result<Released, Failure> {
     let Some(session) = session.filter(|_| client.is_remote() || origin == Origin::Superseded)
     else {
-        return client.send_in_background(&Release(request), LATE).await;
+        return Box::pin(client.send_in_background(&Release(request), LATE)).await;
     };
     let (reply, replied) = oneshot::channel();
     if session.releases.outbox.add(Entry { request, origin, reply }) {

@@ -140,7 +140,7 @@ async fn run_round(client: &Arc<Client>, (name, tasks): Round) -> Round {
     (name, attempts.await.into_iter().flatten().collect())
 }
 
-/// Returns the task if it has to be repeated.
+/// Returns the task if it has to be repeated. Rare tasks are boxed, so that each release need not carry their memory.
 async fn attempt(client: &Arc<Client>, task: CleanupTask) -> Option<CleanupTask> {
     let (request, give_up_at, origin) = match task {
         CleanupTask::Release(ref it) => (it.request.clone(), &it.give_up_at, Origin::Cleanup),
@@ -154,16 +154,17 @@ async fn attempt(client: &Arc<Client>, task: CleanupTask) -> Option<CleanupTask>
             return None;
         }
         CleanupTask::GiveUp(ref it) => (it.release_request(), &it.give_up_at, Origin::Cleanup),
-        CleanupTask::EndSession(session) => return session.end(client).await,
-        CleanupTask::EndRun(run) => return run.end(client).await,
+        CleanupTask::EndSession(session) => return Box::pin(session.end(client)).await,
+        CleanupTask::EndRun(run) => return Box::pin(run.end(client)).await,
         CleanupTask::DeleteRow(row) => {
-            return row.delete(client).await.map(CleanupTask::DeleteRow);
+            return Box::pin(row.delete(client)).await.map(CleanupTask::DeleteRow);
         }
         CleanupTask::FailWork(work) => {
-            return work.end(client).await.map(CleanupTask::FailWork);
+            return Box::pin(work.end(client)).await.map(CleanupTask::FailWork);
         }
         CleanupTask::ReportLostSession(session) => {
-            let _refused = comparison::send(client, session, CompareRequest::default()).await;
+            let _refused =
+                Box::pin(comparison::send(client, session, CompareRequest::default())).await;
             return None;
         }
         CleanupTask::Flush(_) => return None,
