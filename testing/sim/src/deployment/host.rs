@@ -27,6 +27,26 @@ pub(super) struct RequestHost {
     /// The format version that its server had then.
     format: FormatVersion,
     subject: Mutex<Subject>,
+    cancellations: Mutex<Cancellations>,
+}
+
+/// A request can carry several releases and cancellations, and an answer does not name its command. So its cancellations
+/// count as confirmed when all its commands have succeeded.
+#[derive(Default)]
+struct Cancellations {
+    keys: Vec<RequestKey>,
+    unanswered_commands: usize,
+}
+
+impl Cancellations {
+    /// Returns those that the answer confirms.
+    fn answer(&mut self, answer: Result<&Answer, &SubmitError>) -> Vec<RequestKey> {
+        self.unanswered_commands -= 1;
+        if !matches!(answer, Ok(Answer::Released(_))) {
+            self.keys.clear();
+        }
+        if self.unanswered_commands == 0 { std::mem::take(&mut self.keys) } else { Vec::new() }
+    }
 }
 
 /// What a command is about, as far as its answer does not contain that.
@@ -43,7 +63,6 @@ enum Subject {
         waited: Duration,
     },
     KeepAlive(SessionId),
-    Cancel(RequestKey),
     Table(SubmissionId),
     Other,
 }
@@ -55,6 +74,7 @@ impl Host for RequestHost {
 
     fn submitting(&self, command: &Command) {
         let checker = &self.deployment.checker;
+        self.cancellations.lock().unanswered_commands += 1;
         *self.subject.lock() = match command {
             Command::Acquire(acquire) => {
                 let owner = acquire.owner.as_ref().expect("the library names an owner").to_string();
@@ -87,10 +107,12 @@ impl Host for RequestHost {
                 Subject::Other
             }
             Command::KeepAlive { session } => Subject::KeepAlive(session.id),
-            Command::Cancel(cancel) => Subject::Cancel(RequestKey {
-                session: cancel.session.map(|session| session.id),
-                id: cancel.request.as_str().to_owned(),
-            }),
+            Command::Cancel(cancel) => {
+                let session = cancel.session.map(|session| session.id);
+                let key = RequestKey { session, id: cancel.request.as_str().to_owned() };
+                self.cancellations.lock().keys.push(key);
+                Subject::Other
+            }
             _ => checker.table_command_submitted(command).map_or(Subject::Other, Subject::Table),
         };
         self.log(|| format!("submits {command:?}"));
@@ -99,6 +121,10 @@ impl Host for RequestHost {
     fn answered(&self, answer: Result<&Answer, &SubmitError>) {
         self.log(|| format!("answers {answer:?}"));
         let checker = &self.deployment.checker;
+        for key in self.cancellations.lock().answer(answer) {
+            self.deployment.world.count("cancels");
+            checker.given_up(key);
+        }
         let subject = self.subject.lock().clone();
         if let Subject::Acquire { owner, .. } = &subject
             && answer != Err(&SubmitError::Unknown)
@@ -146,7 +172,8 @@ impl RequestHost {
     /// The host of a request that arrives at this node now.
     pub(super) fn new(deployment: Deployment, node: Node, format: FormatVersion) -> Self {
         let arrived = deployment.world.now();
-        RequestHost { deployment, node, arrived, format, subject: Mutex::new(Subject::Other) }
+        let subject = Mutex::new(Subject::Other);
+        RequestHost { deployment, node, arrived, format, subject, cancellations: Mutex::default() }
     }
 
     fn report_nesting(&self, owner: &str, lock: &str, note: Option<&Note>) {
@@ -197,10 +224,6 @@ impl RequestHost {
                 if **refusal != Refusal::SessionEnded(SessionEnd::Closed) =>
             {
                 world.count("sessions lost");
-            }
-            (Subject::Cancel(key), Answer::Released(_)) => {
-                world.count("cancels");
-                checker.given_up(key);
             }
             _ => {}
         }
