@@ -25,7 +25,7 @@ const NEXT_HOST_DELAY: Duration = Duration::from_secs(2);
 /// One server, with the options of its client library.
 #[async_trait]
 pub(crate) trait Host: Sized + Send + Sync + 'static {
-    type Connection: Send;
+    type Connection: Send + 'static;
 
     fn new(url: &StoreUrl, settings: &HostSettings<'_>) -> Self;
 

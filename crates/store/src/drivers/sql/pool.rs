@@ -1,13 +1,18 @@
 //! A pool of connections. A connection returns to the pool only after a complete request. If an error, a timeout or a
 //! cancelled caller interrupts a request, its connection is closed, and the server rolls the transaction back.
+//!
+//! A new connection needs many round trips. So a request that finds no idle connection opens one, but takes whichever
+//! comes first: that one, or one that another request has finished with.
 
+use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use sqlx::error::DatabaseError;
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout_at};
 
@@ -23,7 +28,7 @@ const ATTEMPTS_MAX: usize = 5;
 /// Creates connections.
 #[async_trait]
 pub(crate) trait Connect: Send + Sync + 'static {
-    type Connection: Send;
+    type Connection: Send + 'static;
 
     async fn connect(&self) -> Result<Self::Connection, ConnectError>;
 
@@ -77,24 +82,31 @@ fn is_permission_error(error: &sqlx::Error) -> bool {
 }
 
 pub(crate) struct Pool<C: Connect> {
-    connect: C,
+    connect: Arc<C>,
     timeout: Duration,
+    /// One for each request that has a connection or is about to get one. Other requests wait here, in order.
     permits: Semaphore,
-    /// The most recently used connection is the last.
-    idle: Mutex<Vec<Idle<C::Connection>>>,
+    /// One for each further connection that may be opened.
+    vacancies: Arc<Semaphore>,
+    idle: Arc<Idle<C::Connection>>,
+}
+
+struct Open<T> {
+    connection: T,
+    target: Option<(u64, u64)>,
+    _vacancy: OwnedSemaphorePermit,
 }
 
 struct Idle<T> {
-    since: Instant,
-    target: Option<(u64, u64)>,
-    connection: T,
+    /// The most recently used connection is the last.
+    connections: Mutex<Vec<(Instant, Open<T>)>>,
+    added: Notify,
 }
 
 /// A connection from the pool, and the deadline of the request.
 pub(crate) struct PooledConnection<'a, C: Connect> {
     pool: &'a Pool<C>,
-    connection: C::Connection,
-    target: Option<(u64, u64)>,
+    open: Open<C::Connection>,
     deadline: Instant,
     _permit: SemaphorePermit<'a>,
 }
@@ -131,13 +143,18 @@ impl QueryError {
 
 impl<C: Connect> Pool<C> {
     pub(crate) fn new(connect: C, connections_max: usize, timeout: Duration) -> Self {
-        Pool { connect, timeout, permits: Semaphore::new(connections_max), idle: Mutex::default() }
+        Pool {
+            connect: Arc::new(connect),
+            timeout,
+            permits: Semaphore::new(connections_max),
+            vacancies: Arc::new(Semaphore::new(connections_max)),
+            idle: Arc::new(Idle { connections: Mutex::default(), added: Notify::new() }),
+        }
     }
 
     /// A separate connection, which does not belong to the pool.
     pub(crate) async fn connection(&self) -> Result<C::Connection, ConnectError> {
-        let late = |_| ConnectError::Timeout(format!("no connection within {:?}", self.timeout));
-        tokio::time::timeout(self.timeout, self.connect.connect()).await.map_err(late)?
+        connect_within(&*self.connect, self.timeout).await
     }
 
     /// An idle connection, or a new one.
@@ -180,27 +197,67 @@ impl<C: Connect> Pool<C> {
         };
         let permit = timeout_at(deadline, self.permits.acquire()).await.map_err(busy)?;
         let permit = permit.expect("the pool's semaphore is never closed");
-        let target = self.connect.target();
-        let idle = {
-            let mut idle = self.idle.lock();
-            idle.retain(|idle| idle.since.elapsed() < IDLE_MAX && idle.target == target);
-            idle.pop()
-        };
-        let connection = match idle {
-            Some(idle) => idle.connection,
-            None => {
-                let late =
-                    |_| ConnectError::Timeout(format!("no connection within {:?}", self.timeout));
-                timeout_at(deadline, self.connect.connect()).await.map_err(late)??
+        let open = tokio::select! {
+            biased;
+            idle = self.next_idle() => idle,
+            opened = timeout_at(deadline, self.open()) => {
+                opened.map_err(|_| no_connection_within(self.timeout))??
             }
         };
-        Ok(PooledConnection { pool: self, connection, target, deadline, _permit: permit })
+        Ok(PooledConnection { pool: self, open, deadline, _permit: permit })
+    }
+
+    async fn next_idle(&self) -> Open<C::Connection> {
+        loop {
+            let mut added = pin!(self.idle.added.notified());
+            added.as_mut().enable();
+            if let Some(open) = self.idle.take(self.connect.target()) {
+                return open;
+            }
+            added.await;
+        }
+    }
+
+    /// If the caller stops waiting, the new connection becomes an idle one.
+    async fn open(&self) -> Result<Open<C::Connection>, ConnectError> {
+        let vacancy = self.vacancies.clone().acquire_owned().await;
+        let vacancy = vacancy.expect("the pool's semaphore is never closed");
+        let connect = self.connect.clone();
+        let idle = self.idle.clone();
+        let timeout = self.timeout;
+        let (sender, receiver) = oneshot::channel();
+        tokio::spawn(async move {
+            let target = connect.target();
+            let connected = connect_within(&*connect, timeout).await;
+            let opened = connected.map(|connection| Open { connection, target, _vacancy: vacancy });
+            if let Err(Ok(unclaimed)) = sender.send(opened) {
+                idle.add(unclaimed);
+            }
+        });
+        receiver.await.unwrap_or_else(|_| Err(sqlx::Error::WorkerCrashed.into()))
+    }
+}
+
+impl<T> Idle<T> {
+    fn add(&self, open: Open<T>) {
+        self.connections.lock().push((Instant::now(), open));
+        self.added.notify_one();
+    }
+
+    fn take(&self, target: Option<(u64, u64)>) -> Option<Open<T>> {
+        let mut connections = self.connections.lock();
+        connections.retain(|(since, open)| since.elapsed() < IDLE_MAX && open.target == target);
+        connections.pop().map(|(_, open)| open)
+    }
+
+    fn clear(&self) {
+        self.connections.lock().clear();
     }
 }
 
 impl<C: Connect> PooledConnection<'_, C> {
     pub(crate) fn connection(&mut self) -> &mut C::Connection {
-        &mut self.connection
+        &mut self.open.connection
     }
 
     pub(crate) fn deadline(&self) -> Instant {
@@ -215,19 +272,101 @@ impl<C: Connect> PooledConnection<'_, C> {
     ) -> Result<T, QueryError> {
         let lost = match result {
             Ok(Ok(result)) => {
-                let PooledConnection { connection, target, .. } = self;
-                self.pool.idle.lock().push(Idle { since: Instant::now(), target, connection });
+                self.pool.idle.add(self.open);
                 return Ok(result);
             }
             Ok(Err(error)) if C::is_not_primary(&error) => {
-                self.pool.idle.lock().clear();
+                self.pool.idle.clear();
                 return Err(QueryError::NotPrimary(error_message(&error)));
             }
             Ok(Err(sqlx::Error::Database(error))) => return Err(QueryError::Database(error)),
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("no answer within {:?}", self.pool.timeout),
         };
-        self.pool.idle.lock().clear();
+        self.pool.idle.clear();
         Err(QueryError::ConnectionLost(lost))
+    }
+}
+
+async fn connect_within<C: Connect>(
+    connect: &C,
+    timeout: Duration,
+) -> Result<C::Connection, ConnectError> {
+    let connected = tokio::time::timeout(timeout, connect.connect()).await;
+    connected.map_err(|_| no_connection_within(timeout))?
+}
+
+fn no_connection_within(timeout: Duration) -> ConnectError {
+    ConnectError::Timeout(format!("no connection within {timeout:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use futures::FutureExt;
+    use futures::future::join_all;
+
+    use super::*;
+
+    const CONNECT_TIME: Duration = Duration::from_secs(1);
+    const REQUEST_TIME: Duration = Duration::from_millis(50);
+
+    /// Its connections are their numbers, from 0.
+    #[derive(Default)]
+    struct SlowDatabase(AtomicUsize);
+
+    #[async_trait]
+    impl Connect for SlowDatabase {
+        type Connection = usize;
+
+        async fn connect(&self) -> Result<usize, ConnectError> {
+            let number = self.0.fetch_add(1, Ordering::Relaxed);
+            // Paused clock.
+            tokio::time::sleep(CONNECT_TIME).await;
+            Ok(number)
+        }
+    }
+
+    async fn pool_with_one_idle(connections_max: usize) -> Pool<SlowDatabase> {
+        let pool = Pool::new(SlowDatabase::default(), connections_max, Duration::from_secs(10));
+        request(&pool).await;
+        pool
+    }
+
+    /// Returns the connection that was used.
+    async fn request(pool: &Pool<SlowDatabase>) -> usize {
+        let mut pooled = pool.take().await.unwrap();
+        let number = *pooled.connection();
+        // Paused clock.
+        tokio::time::sleep(REQUEST_TIME).await;
+        pooled.finish(Ok(Ok(number))).unwrap()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn request_does_not_wait_for_a_new_connection_once_another_is_idle() {
+        let pool = pool_with_one_idle(10).await;
+        let began = Instant::now();
+        assert_eq!(tokio::join!(request(&pool), request(&pool)), (0, 0));
+        assert_eq!(began.elapsed(), 2 * REQUEST_TIME);
+
+        tokio::time::sleep(CONNECT_TIME).await;
+        let began = Instant::now();
+        assert_eq!(tokio::join!(request(&pool), request(&pool)), (1, 0));
+        assert_eq!(began.elapsed(), REQUEST_TIME);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connections_that_are_being_opened_count_against_the_limit() {
+        let pool = pool_with_one_idle(3).await;
+        join_all((0..200).map(|_| request(&pool))).await;
+        assert_eq!(pool.connect.0.load(Ordering::Relaxed), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn interrupted_request_makes_room_for_a_new_connection() {
+        let pool = pool_with_one_idle(1).await;
+        assert_eq!(request(&pool).now_or_never(), None);
+        assert_eq!(request(&pool).await, 1);
     }
 }
