@@ -71,10 +71,10 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Adds what would help, if a client library reports an error of TLS.
+    /// Adds what would help, if a client library reports an error that TLS can cause.
     pub(crate) fn with_certificate_advice(mut self) -> Self {
         if let OpenError::Unavailable { why, .. } | OpenError::Unfit { why, .. } = &mut self
-            && let Some(advice) = certificate_advice(why)
+            && let Some(advice) = certificate_advice(why).or_else(|| closed_connection_advice(why))
         {
             *why = format!("{why} ({advice})");
         }
@@ -109,6 +109,23 @@ pub(crate) fn certificate_advice(why: &str) -> Option<&'static str> {
              host as a subjectAltName; a client certificate needs version 3, too"
         }
     })
+}
+
+/// Most databases close a connection without a message if they disagree with the client about TLS.
+fn closed_connection_advice(why: &str) -> Option<&'static str> {
+    const SIGNS: [&str; 6] = [
+        "reset by peer",
+        "broken pipe",
+        "connection closed",
+        "handshake eof",
+        "operation was canceled",
+        "transport error",
+    ];
+    let why = why.to_ascii_lowercase();
+    SIGNS.iter().any(|sign| why.contains(sign)).then_some(
+        "if the database demands TLS, the URL needs the option `ca`, and often `cert` and `key`; if \
+         it has no TLS, the URL must not ask for it",
+    )
 }
 
 /// Why a watch ended.

@@ -402,10 +402,17 @@ async fn tls_certificates_are_verified() {
     create(&*store, "k").await;
     assert_eq!(text(&*store, "k").await, "first");
     let strange = Certificate::new();
-    for options in ["tls=on", &strange.options(), ""] {
+    let only_authority = format!("ca={}", certificate.display());
+    for (options, advice) in [
+        ("tls=on", "`ca`"),
+        (&strange.options(), "`ca`"),
+        ("", "`ca`"),
+        (&only_authority, "`cert`"),
+    ] {
         let error =
             try_open(&format!("{}/?timeout=2&{options}", url_of(&etcd))).await.err().unwrap();
         assert!(matches!(error, OpenError::Unavailable { .. }), "{options}: {error}");
+        assert!(error.to_string().contains(advice), "{options}: {error}");
     }
 }
 

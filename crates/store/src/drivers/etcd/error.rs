@@ -39,8 +39,8 @@ const NOT_AUTHENTICATED: [&str; 2] = ["user name is empty", "authentication fail
 
 impl EtcdError {
     pub(super) fn of(status: &Status) -> Self {
-        let (why, says) =
-            (status.message().to_owned(), |text: &&str| status.message().contains(*text));
+        let why = with_first_cause(status);
+        let says = |text: &&str| status.message().contains(*text);
         if was_not_sent(status) || TRY_NEXT_MEMBER.iter().any(says) {
             return EtcdError::TryNextMember(why);
         }
@@ -86,14 +86,20 @@ impl EtcdError {
 
 /// Whether there was no connection to send the request on.
 fn was_not_sent(status: &Status) -> bool {
-    let mut source = status.source();
-    while let Some(error) = source {
-        if error.is::<ConnectError>() {
-            return true;
-        }
-        source = error.source();
+    causes(status).any(|cause| cause.is::<ConnectError>())
+}
+
+/// The message of a failed connection is only "transport error" or the like.
+fn with_first_cause(status: &Status) -> String {
+    let message = status.message();
+    match causes(status).last().map(ToString::to_string) {
+        Some(cause) if !message.contains(&cause) => format!("{message}: {cause}"),
+        _ => message.to_owned(),
     }
-    false
+}
+
+fn causes(status: &Status) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(status.source(), |&cause| cause.source())
 }
 
 #[cfg(test)]
