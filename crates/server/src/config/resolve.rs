@@ -51,11 +51,13 @@ impl Config {
         };
         let mut flags = overrides.clone();
         let is_data_relative = paths::is_data_relative(&flags, &file.backend);
-        let warnings = paths::resolve(&mut flags, &mut file, path.as_deref())?;
+        let path_warnings = paths::resolve(&mut flags, &mut file, path.as_deref())?;
         // Tables show the file as it was named.
         let path = path.map(|path| overrides.config.clone().unwrap_or(path));
         let overrides = overrides.clone();
-        Ok(Config { warnings, overrides, is_data_relative, ..resolve(&flags, file, path)? })
+        let mut config = resolve(&flags, file, path)?;
+        config.warnings.extend(path_warnings);
+        Ok(Config { overrides, is_data_relative, ..config })
     }
 }
 
@@ -133,6 +135,8 @@ fn resolve(
     let store = store(flags, &file.backend)?;
     let cluster = cluster::resolve(flags, &file.cluster, &data)?;
     let has_others = store.is_some() || cluster.is_some();
+    let warning =
+        if has_others { None } else { cluster::check_single_node(flags, &file.cluster, &data)? };
     let insecure = flags.insecure.or(server.insecure).unwrap_or(false);
     let config = Config {
         listen,
@@ -158,7 +162,7 @@ fn resolve(
         settings: settings(flags, &file, has_others)?,
         exit_with_stdin: flags.exit_with_stdin,
         file: path,
-        warnings: Vec::new(),
+        warnings: Vec::from_iter(warning),
         overrides: flags.clone(),
     };
     config.check()?;

@@ -291,3 +291,26 @@ fn an_invalid_or_repeated_certificate_name_is_rejected() {
     assert!(complaint(&(key("a", "ci") + &key("b", "CI"))).contains("the same certificate"));
     assert!(complaint(&format!("{}sha256='{:064}'", key("a", "ci"), 0)).contains("either"));
 }
+
+#[test]
+fn empty_node_above_one_does_not_serve_alone_in_silence() {
+    let data = tempfile::tempdir().unwrap();
+    let node = |id| Overrides {
+        node_id: Some(id),
+        data: Some(data.path().to_owned()),
+        ..Overrides::default()
+    };
+    let secret_in_file = "[cluster]\npeer_secret_file = \"peer-secret\"";
+    let secret_in_flag = Overrides { peer_secret: Some(ApiKey::Given("s".into())), ..node(3) };
+    for refused in [placed(node(2), secret_in_file), placed(secret_in_flag, "")] {
+        assert!(refused.unwrap_err().contains("separate server"));
+    }
+    let warnings = |flags, file| placed(flags, file).unwrap().warnings;
+    assert!(warnings(node(2), "")[0].contains("separate server"));
+    assert!(warnings(node(1), secret_in_file).is_empty());
+    assert!(
+        warnings(Overrides { node_id: Some(2), ..store("memory:") }, secret_in_file).is_empty()
+    );
+    std::fs::write(data.path().join("log.id"), "").unwrap();
+    assert!(warnings(node(2), secret_in_file).is_empty());
+}
