@@ -33,7 +33,8 @@ class Checker:
         history.write_text("\n".join(map(json.dumps, lines)))
         print(f"{history}: {len(lines)} calls; unknown writes:", [group.unknown_writes for group in recording.groups])
         process = await asyncio.create_subprocess_exec(self._program, "-timeout=5m", history)
-        assert await process.wait() == 0
+        # The directory ends with the tests, so the message must have the history.
+        assert await process.wait() == 0, history.read_text()
 
 
 @pytest.fixture
