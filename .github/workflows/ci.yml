@@ -41,7 +41,7 @@ jobs:
             ~/.cache/tenure
             ~/.npm
             ~/go/pkg/mod
-          key: packages-${{ hashFiles('clients/**/go.sum', 'clients/**/package-lock.json', 'clients/**/pom.xml', 'python/pyproject.toml') }}
+          key: packages-${{ hashFiles('clients/**/go.sum', 'clients/**/package-lock.json', 'clients/**/pom.xml', '.ci/constraints.txt') }}
           restore-keys: packages-
       - run: .ci/run
       - if: failure()

@@ -33,7 +33,7 @@ pub(crate) fn check_licenses_and_sources(root: &Path) -> Outcome {
 }
 
 fn check(root: &Path, subjects: &[&str]) -> Outcome {
-    let mut deny = Command::new(conda_program("cargo-deny=0.19", "cargo-deny")?);
+    let mut deny = Command::new(conda_program("cargo-deny=0.19.0", "cargo-deny")?);
     deny.args(["--locked", "--workspace", "check"]).args(subjects).current_dir(root);
     run_command(deny)
 }

@@ -23,6 +23,7 @@ mod lint;
 mod newest;
 mod openstack;
 mod packages;
+mod pins;
 mod pytest;
 mod python;
 mod redis_port;

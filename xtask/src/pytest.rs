@@ -3,11 +3,11 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::step::{program_path, run_command};
-use crate::{Outcome, scratch};
+use crate::step::{program_path, read_output, run_command};
+use crate::{Outcome, pins, scratch};
 
-/// Older versions do not install dependency groups.
-const PIP: &str = "pip>=25.1";
+/// Older versions have no constraints for builds.
+const PIP: &str = "pip>=25.3";
 /// The tests import few of the installed modules.
 pub(crate) const PIP_INSTALL: [&str; 4] = ["pip", "install", "--quiet", "--no-compile"];
 
@@ -28,6 +28,7 @@ impl Pytest {
         let suite = Pytest::at(root, directory);
         suite.create_environment(Path::new("python3"))?;
         run_command(suite.module(&[&PIP_INSTALL[..], &["--group", "dev"]].concat()))?;
+        suite.check_pins()?;
         Ok(suite)
     }
 
@@ -36,6 +37,20 @@ impl Pytest {
         create.args(["-m", "venv"]).arg(&self.environment);
         run_command(create)?;
         run_command(self.module(&[&PIP_INSTALL[..], &[PIP]].concat()))
+    }
+
+    /// Fails if a package is installed whose version is not pinned.
+    pub(crate) fn check_pins(&self) -> Outcome {
+        let frozen = read_output(self.module(&["pip", "freeze", "--exclude-editable"]))?;
+        let unpinned = pins::unpinned(&frozen, &pins::read()?).join(", ");
+        if unpinned.is_empty() || self.has_own_pins() {
+            return Ok(());
+        }
+        Err(format!(
+            "{} lacks {unpinned}: run .ci/pin, or delete {} if they are no longer needed",
+            pins::FILE,
+            self.environment.display()
+        ))
     }
 
     /// Checks format, linter and types.
@@ -62,7 +77,15 @@ impl Pytest {
         command.arg("-m").args(arguments).current_dir(&self.directory);
         // Many images set this. Each program that a test starts would then compile its imports again.
         command.env_remove("PYTHONDONTWRITEBYTECODE");
+        if !self.has_own_pins() {
+            pins::apply(&mut command);
+        }
         command
+    }
+
+    /// OpenStack's programs need other versions, which their `pyproject.toml` lists.
+    fn has_own_pins(&self) -> bool {
+        self.directory.ends_with("testing/openstack")
     }
 }
 

@@ -14,8 +14,8 @@ use crate::{Outcome, rust_tests};
 pub(crate) const TOOLS: &[Tool] =
     &[Tool::Database("postgres"), Tool::Database("mysql"), Tool::Database("redis")];
 
-/// The first and the last version in the classifiers of `python/pyproject.toml`.
-const VERSIONS: [&str; 2] = ["3.10", "3.14"];
+/// The first and the last version in the classifiers of `python/pyproject.toml`, as conda-forge installs them.
+const VERSIONS: [&str; 2] = ["3.10.22", "3.14.8"];
 
 /// It expects the tests of tooz 9, which needs Python 3.11.
 const NEWEST_ONLY: &str = "tests/test_tooz.py::test_own_tests_of_tooz_pass";
@@ -59,7 +59,7 @@ pub(crate) fn install_for_newest(root: &Path) -> Result<Pytest, String> {
 }
 
 fn install(root: &Path, version: &str) -> Result<Pytest, String> {
-    let environment = program_path("debug", &format!("python{version}"));
+    let environment = program_path("debug", &format!("python{}", without_patch(version)));
     let package = Pytest { directory: root.join("python"), environment };
     package.create_environment(&find_interpreter(version)?)?;
     tools::provide(TOOLS)?;
@@ -67,12 +67,13 @@ fn install(root: &Path, version: &str) -> Result<Pytest, String> {
     let mut install = package.module(&PIP_INSTALL);
     // A build of uWSGI from the cache can refer to the interpreter of another checkout.
     install.args(["--no-cache-dir", "--group", "dev", "--editable", "."]).envs(UWSGI_BUILD);
-    run_command(install).map(|()| package)
+    run_command(install)?;
+    package.check_pins().map(|()| package)
 }
 
 /// The interpreter from the search path, or else one that micromamba installs in the target directory.
 fn find_interpreter(version: &str) -> Result<PathBuf, String> {
-    let name = format!("python{version}");
+    let name = format!("python{}", without_patch(version));
     let prefix = program_path("interpreters", &name);
     let installed = prefix.join("bin").join(&name);
     // That the file exists is not enough: pyenv has one for each version, which fails unless the version is selected.
@@ -82,7 +83,7 @@ fn find_interpreter(version: &str) -> Result<PathBuf, String> {
     }
     if missing("micromamba") {
         return Err(format!(
-            "the tests need Python {version}: put `{name}` on PATH, with its module venv and its headers (Debian: \
+            "the tests need `{name}`: put it on PATH, with its module venv and its headers (Debian: \
              {name}-venv and {name}-dev), or install micromamba, which gets it from conda-forge"
         ));
     }
@@ -90,6 +91,10 @@ fn find_interpreter(version: &str) -> Result<PathBuf, String> {
     println!("{}", command_line(&create));
     run_command(create)?;
     Ok(installed)
+}
+
+fn without_patch(version: &str) -> &str {
+    version.rsplit_once('.').expect("it has three numbers").0
 }
 
 fn can_run(python: &Path, code: &str) -> bool {
@@ -107,7 +112,7 @@ mod tests {
         let project = include_str!("../../python/pyproject.toml");
         let classifiers = project.split("\"Programming Language :: Python :: ").skip(1);
         let declared: Vec<&str> = classifiers.filter_map(|rest| rest.split('"').next()).collect();
-        assert_eq!([declared[0], declared[declared.len() - 1]], VERSIONS);
-        assert!(project.contains(&format!("requires-python = \">={}\"", VERSIONS[0])));
+        assert_eq!([declared[0], declared[declared.len() - 1]], VERSIONS.map(without_patch));
+        assert!(project.contains(&format!("requires-python = \">={}\"", declared[0])));
     }
 }

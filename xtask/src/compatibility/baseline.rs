@@ -5,8 +5,8 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::Outcome;
 use crate::step::{at, cargo, program_path, read_output, remove_directory, run_command};
+use crate::{Outcome, pins};
 
 pub(super) const SUITE: &str = "testing/compatibility";
 
@@ -87,12 +87,13 @@ impl Baseline {
         Ok(files.map(str::to_owned).collect())
     }
 
-    /// Changes with each change in `testing/compatibility`.
+    /// Changes with each change in `testing/compatibility`, and with the versions of its tools.
     pub(super) fn suite_digest(&self) -> Result<String, String> {
         let (suite, mut hasher) = (SUITE, DefaultHasher::new());
         for file in self.present_files(suite)? {
             read(&self.repository.join(suite).join(file))?.hash(&mut hasher);
         }
+        pins::read()?.hash(&mut hasher);
         Ok(hasher.finish().to_string())
     }
 

@@ -8,8 +8,9 @@ use crate::step::read_output;
 use crate::tidy::Tree;
 
 /// The inputs of every job: how it is built and run, and files that tests in several folders read.
-const SHARED: [&str; 9] = [
+const SHARED: [&str; 10] = [
     ".cargo",
+    crate::pins::FILE,
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE-APACHE",
