@@ -14,7 +14,7 @@ use crate::{Outcome, scratch, tools, turn};
 use parts::{Part, Stage};
 use passes::Passes;
 
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Level {
     /// Needs only Rust, a C compiler and the basic programs of Linux.
     Test,
@@ -53,7 +53,7 @@ pub(crate) fn run(root: &Path, level: Level, arguments: &[&str]) -> Outcome {
     let mut passes = Passes::read(root)?;
     tools::provide(&parts::tools(level))?;
     let programs = rust_tests::build(root)?;
-    let mut parts = parts::with_new_seeds(&programs, turn);
+    let mut parts = parts::with_new_seeds(level, &programs, turn);
     parts.extend(parts::rust(level, programs, turn)?);
     parts.extend(parts::others(root, level));
     let known = Vec::from_iter(parts.iter().map(|part| part.job.name.as_str())).join("\n  ");

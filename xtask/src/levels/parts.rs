@@ -19,8 +19,10 @@ use crate::{
 const SEEDS_PER_TURN: usize = 1_000_000;
 /// The processor time for the new seeds of each plan of the simulation.
 const PLAN_SECONDS: u32 = 4;
-/// The tests of the rules that get new cases with each turn, and how many.
-const RULE_SEARCHES: [(&str, usize); 2] = [("properties", 200), ("both_backends::random", 50)];
+/// The tests of the rules that get new cases with each turn, how many, and from which level on. A new case of the
+/// comparison can show a harmless difference that no change has caused.
+const RULE_SEARCHES: [(&str, usize, Level); 2] =
+    [("properties", 200, Level::Test), ("both_backends::random", 1000, Level::All)];
 const TIME_LIMIT_WITH_ALL: Duration = Duration::from_hours(3);
 
 /// Costly Rust tests, by the beginning of their names. `ci` runs one in [`TURNS`] of them. Each driver passes its
@@ -127,7 +129,7 @@ pub(super) fn tools(level: Level) -> Vec<Tool> {
 }
 
 /// The parts that search with seeds which no other turn has.
-pub(super) fn with_new_seeds(programs: &[TestProgram], turn: usize) -> Vec<Part> {
+pub(super) fn with_new_seeds(level: Level, programs: &[TestProgram], turn: usize) -> Vec<Part> {
     let (first, mut parts) = (turn * SEEDS_PER_TURN, Vec::new());
     for program in programs {
         let mut add = |mut job: Job| {
@@ -137,7 +139,7 @@ pub(super) fn with_new_seeds(programs: &[TestProgram], turn: usize) -> Vec<Part>
         if program.is_simulation() {
             add(simulation(program, first, PLAN_SECONDS));
         } else if program.package == "tenure-core" && program.is_integration_test() {
-            for (test, count) in RULE_SEARCHES {
+            for (test, count, _) in rule_searches(level) {
                 let mut job = Job { name: format!("tenure-core {test}"), ..program.job() };
                 job.command.arg(test).env("TENURE_CASES", format!("{first}..{}", first + count));
                 add(job);
@@ -221,6 +223,10 @@ pub(super) fn others(root: &Path, level: Level) -> Vec<Part> {
     parts
 }
 
+fn rule_searches(level: Level) -> impl Iterator<Item = (&'static str, usize, Level)> {
+    RULE_SEARCHES.into_iter().filter(move |&(_, _, lowest)| lowest <= level)
+}
+
 /// Each plan runs for `seconds`, but at least one seed, and until its frequent events have happened.
 fn simulation(program: &TestProgram, first_seed: usize, seconds: u32) -> Job {
     let mut job = Job { name: "simulation".to_owned(), ..program.job() };
@@ -252,6 +258,13 @@ mod tests {
             tests.join(" ")
         });
         assert_eq!(chosen, ["always vet::b", "vet::a always", "always", "always"]);
+    }
+
+    #[test]
+    fn backends_are_compared_on_new_cases_only_in_the_full_check() {
+        let tests = |level| Vec::from_iter(rule_searches(level).map(|(test, ..)| test));
+        assert_eq!([Level::Test, Level::Ci].map(tests), [["properties"], ["properties"]]);
+        assert_eq!(tests(Level::All), ["properties", "both_backends::random"]);
     }
 
     #[test]
