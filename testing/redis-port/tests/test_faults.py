@@ -77,10 +77,15 @@ async def test_lock_has_one_holder_while_the_only_node_restarts(
         await assert_is_correct(contention)
 
 
-async def test_lock_has_one_holder_at_two_servers_over_one_database(servers: Servers, generator: random.Random) -> None:
-    services, database = [servers.prepare(1), servers.prepare(1)], Postgres(servers.cleanup)
+# On busy processors, two servers wait so long for one SQLite file that most replies come too late.
+@pytest.mark.parametrize("database", ["postgres", pytest.param("sqlite", marks=pytest.mark.all_libraries)])
+async def test_lock_has_one_holder_at_two_servers_over_one_database(
+    servers: Servers, generator: random.Random, database: str
+) -> None:
+    services = [servers.prepare(1), servers.prepare(1)]
+    url = Postgres(servers.cleanup).url if database == "postgres" else f"sqlite:{servers.directory}/locks.db"
     for tenure in services:
-        tenure.cluster.share_database(database.url)
+        tenure.cluster.share_database(url)
         await tenure.cluster.start()
     async with contend(servers, services, generator) as contention:
         await wait_for_holds(contention, 20)
