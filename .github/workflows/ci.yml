@@ -9,7 +9,8 @@ permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  # A push cancels no earlier one, because its run counts only its own commits as the change.
+  group: ${{ github.workflow }}-${{ github.event.pull_request.number || github.sha }}
   cancel-in-progress: true
 
 jobs:
@@ -44,6 +45,8 @@ jobs:
           key: packages-${{ hashFiles('clients/**/go.sum', 'clients/**/package-lock.json', 'clients/**/pom.xml', '.ci/constraints.txt') }}
           restore-keys: packages-
       - run: .ci/run
+        env:
+          XTASK_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
       - if: failure()
         uses: actions/upload-artifact@v6
         with:

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use crate::levels::changed_since;
 use crate::pytest::Pytest;
 use crate::tools::{self, OPENSSL, PYTHON, Tool};
 use crate::{Outcome, clients, rust_tests, turn};
@@ -9,20 +10,57 @@ use crate::{Outcome, clients, rust_tests, turn};
 pub(crate) const TOOLS: &[Tool] = &[OPENSSL, PYTHON, Tool::PythonVenv, Tool::Database("postgres")];
 const SUITE: &str = "testing/conformance";
 
-/// Arguments: none, and the scenarios and the clients of this repository take turns; `--all`, and each runs all, as do broken
-/// clients that test the suite; or the command of a driver.
+/// Names the commit on which the change is based.
+pub(crate) const BASE_VARIABLE: &str = "XTASK_BASE";
+/// The files of each client, with its driver.
+const CLIENTS: [(&str, &[&str]); 5] = [
+    ("python", &["python/src", "testing/conformance/drivers/python_driver.py"]),
+    ("rust", &["crates/tenure", "crates/api"]),
+    ("go", &["clients/go"]),
+    ("typescript", &["clients/typescript"]),
+    ("java", &["clients/java"]),
+];
+
+/// Arguments: none, and changed clients run all scenarios while the others take turns; `--all`, and each runs all, as do
+/// broken clients that test the suite; or the command of a driver.
 ///
 /// # Errors
 /// If a command fails, with its command line.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     match arguments {
-        [] => test_own_clients(
-            root,
-            &["-m", "not self_test", &format!("--turn={}", turn::current(root)?)],
-        ),
+        [] => test_in_turns(root),
         ["--all"] => test_own_clients(root, &[]),
         driver => test_driver(root, driver),
     }
+}
+
+fn test_in_turns(root: &Path) -> Outcome {
+    let base = std::env::var(BASE_VARIABLE).ok().filter(|commit| !commit.is_empty());
+    let changed = changed_clients(base.as_deref(), |commit| changed_since(root, commit).ok());
+    println!("Clients that run all scenarios: {changed:?}");
+    let turn = turn::current(root)?.to_string();
+    let mut options = vec!["-m", "not self_test", "--turn", &turn];
+    options.extend(changed.into_iter().flat_map(|client| ["--changed", client]));
+    test_own_clients(root, &options)
+}
+
+/// All clients if the change is unknown. A main branch that does not differ from the working tree may already contain
+/// the change, and so is no base.
+fn changed_clients(
+    base: Option<&str>,
+    files_since: impl Fn(&str) -> Option<Vec<String>>,
+) -> Vec<&'static str> {
+    let files = match base {
+        Some(commit) => files_since(commit),
+        None => {
+            ["origin/main", "main"].into_iter().filter_map(files_since).find(|it| !it.is_empty())
+        }
+    };
+    let has_changed = |source: &&str| {
+        files.as_ref().is_none_or(|files| files.iter().any(|it| Path::new(it).starts_with(source)))
+    };
+    let changed = CLIENTS.into_iter().filter(|(_, sources)| sources.iter().any(has_changed));
+    changed.map(|(client, _)| client).collect()
 }
 
 fn test_own_clients(root: &Path, options: &[&str]) -> Outcome {
@@ -49,7 +87,33 @@ fn shell_words(words: &[&str]) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::shell_words;
+    use super::*;
+
+    #[test]
+    fn client_counts_as_changed_unless_a_base_shows_that_it_is_not() {
+        let all = CLIENTS.map(|(client, _)| client);
+        let go = ("origin/main", "clients/go/lock.go README.md");
+        let java = ("main", "clients/java/pom.xml");
+        for (base, history, expected) in [
+            (None, &[go, java][..], &["go"][..]),
+            (None, &[java], &["java"]),
+            (None, &[("main", "README.md")], &[]),
+            (None, &[("origin/main", ""), ("main", "")], &all),
+            (None, &[], &all),
+            (Some("main"), &[go, java], &["java"]),
+            (Some("HEAD"), &[go, ("HEAD", "")], &[]),
+            (Some("0000000"), &[go], &all),
+        ] {
+            let files_since = |commit: &str| {
+                let (_, files) = history.iter().find(|(known, _)| *known == commit)?;
+                Some(files.split_whitespace().map(str::to_owned).collect())
+            };
+            assert_eq!(changed_clients(base, files_since), expected, "{base:?} {history:?}");
+        }
+        for source in CLIENTS.iter().flat_map(|(_, sources)| *sources) {
+            assert!(crate::root().join(source).exists(), "{source}");
+        }
+    }
 
     #[test]
     fn spaces_and_quotes_in_the_command_of_a_driver_are_kept() {

@@ -10,7 +10,8 @@ use std::time::Instant;
 
 use crate::jobs::{Job, Queue, Runner, print_times};
 use crate::rust_tests::{self, processors};
-use crate::{Outcome, scratch, tools, turn};
+use crate::{Outcome, conformance, scratch, tools, turn};
+pub(crate) use inputs::changed_since;
 use parts::{Part, Stage};
 use passes::Passes;
 
@@ -71,6 +72,7 @@ pub(crate) fn run(root: &Path, level: Level, arguments: &[&str]) -> Outcome {
     println!("{}={turn} chooses the seeds and scenarios.", turn::VARIABLE);
     for part in &mut parts {
         part.job.command.env(turn::VARIABLE, turn.to_string());
+        part.job.command.envs(since.map(|commit| (conformance::BASE_VARIABLE, commit)));
     }
     run_parts(level, parts, started, |job, has_passed| passes.record(job, has_passed))
 }

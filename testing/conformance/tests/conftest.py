@@ -26,6 +26,7 @@ TURNS = 3
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--client", choices=CLIENTS, help="test only this client of the repository")
+    parser.addoption("--changed", choices=CLIENTS, action="append", default=[], help="this client takes no turns")
     parser.addoption("--driver", help="command line of a driver, to test in place of the clients of this repository")
 
 
@@ -46,6 +47,16 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
             if metafunc.config.getoption("client") in (None, name) and not (command is REFERENCE and has_turn)
         ]
         metafunc.parametrize("command", commands)
+
+
+def pytest_itemcollected(item: pytest.Item) -> None:
+    changed = [CLIENTS[name] for name in item.config.getoption("changed")]
+    if (
+        isinstance(item, pytest.Function)
+        and item.get_closest_marker("turns")
+        and item.callspec.params["command"] in changed
+    ):
+        item.own_markers = [marker for marker in item.own_markers if marker.name != "turns"]
 
 
 @pytest.hookimpl(trylast=True)

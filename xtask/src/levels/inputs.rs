@@ -62,7 +62,7 @@ impl Inputs {
 }
 
 /// The files that the working tree has added, changed or deleted since it branched off from a commit.
-pub(super) fn changed_since(root: &Path, commit: &str) -> Result<Vec<String>, String> {
+pub(crate) fn changed_since(root: &Path, commit: &str) -> Result<Vec<String>, String> {
     let list = |arguments: &[&str]| {
         let mut git = Command::new("git");
         git.args(arguments).current_dir(root);
