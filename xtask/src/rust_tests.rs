@@ -144,7 +144,11 @@ impl TestProgram {
     /// The directories that its tests read, separated by spaces.
     pub(crate) fn sources(&self) -> String {
         let own = self.directory.strip_prefix(crate::root()).expect("it is in the workspace");
-        let more = if self.package == "tenure-cli" { " docs testing/linearizability" } else { "" };
+        let more = match self.package.as_str() {
+            "tenure-cli" => " docs testing/linearizability",
+            "xtask" => " .github",
+            _ => "",
+        };
         format!("{}{more}", own.display())
     }
 

@@ -268,6 +268,18 @@ mod tests {
     }
 
     #[test]
+    fn scheduled_workflow_names_each_job_that_the_full_check_adds() {
+        let workflow = include_str!("../../../.github/workflows/scheduled.yml");
+        let lists = workflow.lines().filter_map(|line| line.trim().strip_prefix("- ci --all "));
+        let names = Vec::from_iter(lists.flat_map(|list| list.split(' ')));
+        let usual = others(&root(), Level::Ci);
+        for Part { job, .. } in others(&root(), Level::All) {
+            let is_usual = usual.iter().any(|part| part.job.name == job.name);
+            assert!(is_usual || names.iter().any(|name| job.name.contains(name)), "{}", job.name);
+        }
+    }
+
+    #[test]
     fn change_touches_the_jobs_that_read_it() {
         let (tree, parts) =
             (Tree::read_without_packages(&root()).unwrap(), others(&root(), Level::All));
