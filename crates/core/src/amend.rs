@@ -1,4 +1,12 @@
 //! The commands for Redis keys whose value changes.
+//!
+//! A Redis key is a grant, whose note and attributes store the key's value. A client can overwrite that value, as
+//! Redisson does to count how often it has entered a lock. A release and a new acquire would leave the lock free in
+//! between, so [`Amend`] changes the grant in one step, or not at all. It is a *compare-and-swap* in which the lease is
+//! the version of the value: the command names the lease that was read, and replaces it. The token, in contrast,
+//! identifies the holder. It stays while the note is the same, and with [`can_hand_over`](Amend::can_hand_over),
+//! another note gets a new token. So [`RenewByToken`] can extend a grant whose holder keeps changing the value, and is
+//! refused after a hand-over.
 
 use std::time::Duration;
 

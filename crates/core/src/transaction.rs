@@ -40,7 +40,7 @@ pub struct Step {
 pub enum Expected {
     /// An exclusive request would be granted.
     Available,
-    /// It would not.
+    /// An exclusive request would have to wait.
     Unavailable,
     /// The token of the first holder; zero if the lock is unavailable without one.
     Token(Token),

@@ -91,7 +91,8 @@ pub(crate) struct Streak {
 }
 
 impl Streak {
-    /// A pause is due after this time, and this many batches. It is no longer than this time.
+    /// A worker pauses once it has worked this long without a gap, and has ended at least `BATCHES_MIN` batches. No
+    /// pause is longer than this either.
     const TIME: Duration = Duration::from_millis(500);
     const BATCHES_MIN: u32 = 8;
     /// It is long enough for an attempt that fails and one that succeeds, each a read and a write, and for the delay between them.

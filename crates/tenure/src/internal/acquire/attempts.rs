@@ -1,4 +1,12 @@
 //! Sends a request for locks under one ID until it has a result: with the session's wait, or as a held request.
+//!
+//! A *held request* is a long poll: the server delays its response for a limited time, and the client repeats the
+//! request while it is still queued. With the *session's wait*, the server responds at once that the request is queued,
+//! and one long poll brings the news for all waiters of the session. A grant in that news is used only if it has its
+//! lease and the session is still valid. After any other news, or shortly after the caller's wait has ended, the client
+//! sends the request again to get its result. Two invariants make this safe. Every attempt has the same ID, so a
+//! repetition keeps its place in the queue or collects the same grant, even after a fallback to a held request. And the
+//! [`Waiter`] is registered before the first attempt, so news that overtakes the response is not lost.
 
 use std::time::Duration;
 
