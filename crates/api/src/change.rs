@@ -59,7 +59,7 @@ pub enum ChangeEvent {
         /// How long the lock was held (for the end of a grant).
         #[serde(default, skip_serializing_if = "Option::is_none")]
         held: Option<Seconds>,
-        /// The lock under which the request was made.
+        /// For a nested request: the outer lock, under which it was made.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         #[schema(value_type = Option<String>)]
         under: Option<LockName>,
@@ -109,7 +109,7 @@ pub enum ChangeEvent {
         /// Its kind.
         #[schema(value_type = String)]
         resource: TableName,
-        /// Which of them.
+        /// Its id within that kind.
         #[schema(value_type = String)]
         id: RowKey,
         /// Its new status. A new note or owner is a change with the same status.
@@ -269,7 +269,8 @@ pub struct RecalledEvent {
     /// Its token.
     #[schema(value_type = u64)]
     pub token: Token,
-    /// The time limit. In a stream it is the time left when the event is sent.
+    /// The time within which the holder should release the lock. In a stream it is the time left when the event is
+    /// sent.
     pub within: Seconds,
     /// The reason.
     #[schema(value_type = String)]

@@ -66,7 +66,7 @@ names! {
         TooLarge = "too_large",
         /// Another owner holds the lock, and the request does not wait.
         Held = "held",
-        /// The wait passed.
+        /// The request's `wait` has ended without a grant.
         TimedOut = "timed_out",
         /// The request is still queued: send it again with the same id.
         Waiting = "waiting",
@@ -74,9 +74,9 @@ names! {
         Deadlock = "deadlock",
         /// The owner already holds the lock.
         AlreadyHeld = "already_held",
-        /// The busy lock has another kind or size.
+        /// The lock is in use as another kind (plain or semaphore), or with another number of permits.
         CapacityMismatch = "capacity_mismatch",
-        /// The request's grant or place has ended.
+        /// The request with this id is over: its grant, or its wait in the queue, has ended.
         RequestFinished = "request_finished",
         /// Another session works on the resource.
         Owned = "owned",

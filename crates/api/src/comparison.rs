@@ -34,14 +34,14 @@ pub struct CompareRequest {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub session: Option<SessionHandle>,
-    /// Open requests with up to 1,024 locks. **It must have all that are in the range or in `differences`**, because
-    /// the server cancels the others.
+    /// The client's open requests, with up to 1,024 locks in all. **Include each one whose number is in the range or in
+    /// `differences`**, because the server cancels the others.
     #[serde(default)]
     pub requests: Vec<OpenRequest>,
-    /// The lowest number of the range.
+    /// The start of the range of request numbers to compare.
     #[serde(default)]
     pub from: u64,
-    /// The number after the range; at most that of the session's next request.
+    /// The end of that range, exclusive; at most the number of the session's next request.
     #[serde(default)]
     pub below: u64,
     /// The `differences` of the last response.
@@ -49,7 +49,7 @@ pub struct CompareRequest {
     pub differences: Vec<Difference>,
 }
 
-/// A request that the storage has in another state than its client.
+/// A request whose stored state differs from what its client has sent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -77,7 +77,8 @@ pub struct OpenRequest {
     /// Its locks, if the client relies on its grant.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds: Vec<HeldGrant>,
-    /// Whether an upgrade may have raised a token of `holds`.
+    /// Whether an upgrade may have been executed without the client's knowledge. The server then also accepts a higher
+    /// token than `holds` has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub upgrading: bool,
     /// Its locks, if the client knows that it is in the queue.
@@ -102,7 +103,8 @@ impl OpenRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct Comparison {
-    /// What differs for the first time. Send it unchanged with the next comparison.
+    /// New differences. Send them unchanged with the next comparison: the server acts only on those that it finds
+    /// twice.
     pub differences: Vec<Difference>,
     /// The requests whose grants are gone. Their work must stop.
     pub lost: Vec<u64>,

@@ -72,7 +72,7 @@ pub struct ConsumerLag {
     pub position: ConsumerSeen,
     /// Whether there are changes after it.
     pub state: ConsumerState,
-    /// The age of the first change after it, which its own filter may leave out.
+    /// The age of the oldest change after its position, even if the consumer's filter skips that change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub behind: Option<Seconds>,
 }

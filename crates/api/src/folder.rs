@@ -12,7 +12,7 @@ use crate::wire;
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct FoldersQuery {
-    /// Only names that begin with this. They fold at the next `/` or `:`.
+    /// Only names that begin with this. Names that are equal up to the next `/` or `:` are grouped in a folder.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[param(value_type = Option<String>)]
     pub prefix: Option<Prefix>,
@@ -41,10 +41,10 @@ pub struct Folders {
 /// A folder or a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FolderEntry {
-    /// Four or more locks.
+    /// Present if the entry is a folder, which stands for four or more locks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub folder: Option<Folder>,
-    /// One lock, without `queue` and `history`.
+    /// Present if the entry is one lock. It has no `queue` and `history`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<LockView>,
 }
@@ -58,6 +58,6 @@ pub struct Folder {
     pub locks: usize,
     /// The number of those with a holder.
     pub held: usize,
-    /// The number of their waiters, without the standbys of elections.
+    /// The number of their waiters, without the candidates of elections.
     pub waiters: usize,
 }

@@ -48,7 +48,7 @@ pub struct IncidentsQuery {
     /// The length of the page, 1 to 1,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
-    /// Most runs of one job on the page, 1 or more. Runs that an operator has ended are always listed.
+    /// The largest number of runs of one job on the page, 1 or more. Runs that an operator has ended are always listed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub runs_per_job: Option<usize>,
 }
@@ -80,7 +80,7 @@ pub struct Incident {
     pub name: LockName,
     /// The change that ended it.
     pub ended: ActionName,
-    /// How long the client had held the lock, or waited for it. Time without a server does not count.
+    /// How long the client had held the lock, or waited for it. Time during which no server ran does not count.
     pub duration: Seconds,
     /// The token of the grant.
     #[schema(value_type = Option<u64>)]
@@ -97,13 +97,15 @@ pub struct Incident {
     /// The operator's reason.
     #[schema(value_type = Option<String>)]
     pub reason: Option<Reason>,
-    /// The root of the lock's wait chain; null if it is unknown, or the key does not cover the chain.
+    /// The holder at the end of the lock's wait chain; null if it is unknown, or the API key does not cover all locks
+    /// of the chain.
     pub root: Option<IncidentRoot>,
     /// The number of requests that were seen to wait for this grant, also through other locks.
     pub blocked: Option<usize>,
     /// Whether further incidents of this kind at about this time are not stored.
     pub limit_reached: bool,
-    /// How often it happened at this lock until the end of the minute. The other fields describe the first time.
+    /// The number of incidents, at this lock and in the same minute, that this entry stands for. The other fields
+    /// describe the first.
     #[serde(default = "default_count")]
     pub count: u64,
     /// Present if the grant was a run of a job.
@@ -195,10 +197,11 @@ pub struct IncidentRoot {
     /// Its note.
     #[schema(value_type = Option<String>)]
     pub note: Option<Note>,
-    /// The locks of the chain before its own, from that of the incident on.
+    /// The locks that the chain passes before `lock`, beginning with the lock of the incident.
     #[schema(value_type = Vec<String>)]
     pub through: Vec<LockName>,
-    /// False if the chain had other ends, too, or led through another task of a holder's session.
+    /// False if this holder may not be the cause: the chain also had other ends, or led through another task of a
+    /// holder's session.
     pub certain: bool,
 }
 

@@ -26,7 +26,7 @@ pub struct PlanJobRequest {
     pub time_zone: Option<String>,
 }
 
-/// What follows from a schedule.
+/// The response to a plan: the settings and the next times for a schedule.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct JobPlan {
@@ -60,14 +60,14 @@ pub struct WaitForJobRequest {
     /// The zone of the machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host_time_zone: Option<String>,
-    /// The machine, as in its starts.
+    /// The machine. Use the value that your starts have.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub host: Option<Note>,
-    /// As in its starts.
+    /// How often a run without success is repeated within its period. Use the value that your starts have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
-    /// As in its starts.
+    /// The delay after which a run that has not begun makes the job overdue. Use the value that your starts have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue_after: Option<Seconds>,
     /// The `cursor` of the previous response. A request without it stores the schedule, and does not wait.
@@ -82,13 +82,14 @@ pub struct WaitForJobRequest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct JobDue {
-    /// Whether the client sends a start now, with `scheduler`, and for a `schedule` with this `time_zone`.
+    /// Whether the client should send a start now. That start needs `scheduler: true`, and with a `schedule` also the
+    /// `time_zone` of this response.
     pub due: bool,
     /// The `after` of the next wait. If the start gets no response, the client keeps the previous one.
     pub cursor: String,
     /// The zone that applies.
     pub time_zone: String,
-    /// The next three times.
+    /// The next three times of the schedule.
     pub next: Vec<Timestamp>,
     /// A problem that the client must show or log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -154,11 +155,12 @@ pub struct StartJobRequest {
     /// How late the next run may begin before the job is overdue; half a period, and an hour at most, if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overdue_after: Option<Seconds>,
-    /// Seconds by which the machine's zone is ahead of UTC, now and in half a year. A `schedule` without `time_zone`
-    /// gets a warning if it would have other times there.
+    /// The machine's offsets from UTC in seconds, now and in half a year. The server warns if a `schedule` without
+    /// `time_zone` would have other times in the machine's zone.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub utc_offsets: Option<[i32; 2]>,
-    /// Whether the start follows a wait for the job. It then never runs before its time, and waits only for the lock.
+    /// Whether the client sends this start because `/v1/schedules/{name}/wait` has returned `due`. The job then never
+    /// runs before its time, and the start waits only for the lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub scheduler: Option<bool>,
 }
@@ -172,7 +174,7 @@ pub struct JobStart {
     /// If started: the lock of the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grant: Option<Grant>,
-    /// If started: why.
+    /// If started: why the job runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kind: Option<RunKindName>,
     /// If started with a `schedule`: the time to which the run belongs.
@@ -184,7 +186,7 @@ pub struct JobStart {
     /// If not started: the reason as a sentence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<String>,
-    /// If not started: true if the period has had its run, and the job's last run did not succeed.
+    /// If not started: true if the job has already run in this period, and its last run did not succeed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed: Option<bool>,
     /// If not started: the holders of the lock.
@@ -244,7 +246,7 @@ pub struct RerunJobRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u64>)]
     pub token: Option<Token>,
-    /// Why. Required.
+    /// Why the job should run again. Required.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub reason: Option<Reason>,
@@ -283,7 +285,7 @@ pub struct JobsQuery {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[param(value_type = Option<String>)]
     pub after: Option<LockName>,
-    /// Most jobs of the page, 1 to 1,000; 100 if absent.
+    /// The largest number of jobs on the page, 1 to 1,000; 100 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
 }
@@ -335,7 +337,7 @@ pub struct JobView {
     pub due_in: Seconds,
     /// Whether an operator has allowed a rerun that has not begun.
     pub rerun_allowed: bool,
-    /// Another schedule that machines also send.
+    /// Present if another machine sends a different schedule for this job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conflict: Option<JobConflict>,
 }
@@ -375,12 +377,12 @@ pub struct JobRun {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct JobSkip {
-    /// When.
+    /// When the start was skipped.
     pub at: Timestamp,
     /// Its machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub host: Option<String>,
-    /// Why.
+    /// Why it was skipped.
     pub reason: SkipName,
 }
 
@@ -407,7 +409,7 @@ names! {
     #[derive(Default)]
     #[non_exhaustive]
     JobStateName {
-        /// None of the others.
+        /// The job is not running, failed, overdue or hung.
         #[default]
         Ok = "ok",
         /// A run is in progress, and the one before it succeeded.
@@ -462,12 +464,12 @@ names! {
     #[derive(Default)]
     #[non_exhaustive]
     SkipName {
-        /// The period has had its run.
+        /// The job has already run in this period.
         #[default]
         Done = "done",
         /// Another run is in progress.
         Running = "running",
-        /// A client that is not a run has the lock.
+        /// The job's lock is not available although no run is in progress, for example because `tenure lock` holds it.
         Held = "held",
     }
 }

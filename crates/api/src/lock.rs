@@ -253,7 +253,7 @@ pub struct BreakAnswer {
     pub broken: usize,
     /// Whether a waiter has the lock now.
     pub next_granted: bool,
-    /// Whether a delay was ended. Without this and without a broken grant, nothing has changed.
+    /// Whether a delay was ended. If this is false and `broken` is 0, the request has changed nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub opened: bool,
 }
@@ -349,10 +349,11 @@ pub struct LockView {
     /// The number of waiters that are candidates of an election, among the first 1,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<usize>,
-    /// The longest wait of the other waiters.
+    /// The longest wait among the waiters that are not candidates of an election.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub longest_wait: Option<Seconds>,
-    /// Whether it has been held twice as long as by any past holder, and for 2 s. Waits then have no estimate.
+    /// Whether the oldest holder has held the lock for more than 2 s, and more than twice as long as any past holder.
+    /// The waiters then have no `expected_in`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overdue: bool,
     /// The last grant, if it was a run of a scheduled job.
@@ -392,12 +393,14 @@ pub struct Waiter {
     /// Its client is not connected: it keeps its place, and the lock goes to the next connected waiter.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub absent: bool,
-    /// An estimate by the lock's history; null without any, for a standby, and if the lock is overdue.
+    /// The time until it gets the lock, estimated from the lock's history. Null without a history, for a candidate of
+    /// an election, and if the lock is `overdue`.
     pub expected_in: Option<Seconds>,
     /// Whether it is a candidate of an election.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub standby: bool,
-    /// Whether it waits as long as a request can. Clients that wait without a limit then repeat the request.
+    /// Whether its `wait` is about the longest that the server allows. Clients that wait without a limit send such a
+    /// request, and repeat it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unlimited: bool,
 }
@@ -452,11 +455,11 @@ pub struct Locks {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum StateFilter {
-    /// With a holder.
+    /// Locks that have a holder.
     Held,
-    /// With a queue.
+    /// Locks that have waiters.
     Waited,
-    /// Of scheduled jobs; only by name.
+    /// The locks of scheduled jobs. They can be sorted only by name.
     Job,
 }
 
@@ -522,13 +525,13 @@ impl From<&LostReason> for LostName {
 }
 
 names! {
-    /// How a request's grant or place ended.
+    /// How the request's grant, or its wait in the queue, ended.
     EndedName {
         /// It was released.
         Released = "released",
         /// It was cancelled.
         Cancelled = "cancelled",
-        /// Its wait passed.
+        /// Its `wait` ended before it got the lock.
         TimedOut = "timed_out",
         /// It expired.
         Expired = "expired",

@@ -97,7 +97,7 @@ pub struct Problem {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<u32>)]
     pub permits: Option<Permits>,
-    /// How the request's grant or place ended.
+    /// How the request's grant, or its wait in the queue, ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended: Option<EndedName>,
     /// How long ago the grant ended.
@@ -124,7 +124,7 @@ pub struct Problem {
     /// The capability that it lacks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub capability: Option<String>,
-    /// The name of the bug in the server's log messages.
+    /// An id by which the operator finds this bug in the server's log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incident: Option<String>,
 }
@@ -132,9 +132,9 @@ pub struct Problem {
 /// One owner in a deadlock. Names outside the key's prefixes are replaced by `hidden`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CycleMember {
-    /// Its value.
+    /// The lock that this owner holds, or for which it is ahead in the queue.
     pub name: String,
-    /// The holder.
+    /// The owner, such as a thread or task.
     pub owner: String,
     /// Its session.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -354,7 +354,7 @@ pub struct ResourceView {
     /// Its kind.
     #[schema(value_type = String)]
     pub kind: TableName,
-    /// Which of them.
+    /// Its id within that kind.
     #[schema(value_type = String)]
     pub id: RowKey,
     /// Its status.
@@ -384,7 +384,7 @@ pub struct ResourceView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub note: Option<Note>,
-    /// How long this owner has worked on it, by the date.
+    /// How long this owner has worked on it, by the server's wall clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub held_for: Option<Seconds>,
     /// The dead owner from which the operation was taken over.

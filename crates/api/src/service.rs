@@ -48,7 +48,7 @@ pub struct Info {
     pub capabilities: BTreeMap<String, bool>,
     /// The limits by name, in seconds, bytes or items.
     pub limits: BTreeMap<String, u64>,
-    /// The promises that the database does not keep with its settings, a sentence each.
+    /// One sentence for each guarantee that the database does not keep with its present settings.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// The server has all changes from this time on.

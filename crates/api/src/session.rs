@@ -66,7 +66,7 @@ pub struct KeptAlive {
     pub valid_for: Seconds,
     /// The time left.
     pub expires_in: Seconds,
-    /// The grants that it lost; repeated for two lifetimes of the session.
+    /// The grants that it lost. Keep-alives repeat each of them for two TTLs of the session.
     pub lost: Vec<LostEvent>,
     /// The grants that an operator requests to release.
     pub recalled: Vec<RecalledEvent>,

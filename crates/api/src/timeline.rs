@@ -33,7 +33,7 @@ pub struct TimelineQuery {
     /// The length of the range, 1 s to 31 days; 30 minutes if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub duration: Option<Seconds>,
-    /// The largest number of lanes, 0 to 200; 50 if absent.
+    /// The largest number of locks, 0 to 200; 50 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
 }
@@ -78,7 +78,7 @@ pub struct Lane {
 /// A grant or a wait. It can begin before the range, and end after it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Span {
-    /// Which of the two.
+    /// Whether it is a grant or a wait.
     pub kind: SpanKind,
     /// When it began.
     pub start: Timestamp,
@@ -103,7 +103,7 @@ pub struct Span {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub note: Option<Note>,
-    /// The lock under which it was requested.
+    /// For a nested request: the outer lock, under which it was made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub under: Option<LockName>,
@@ -139,9 +139,9 @@ names! {
 /// A recall, a resize, or the end of a delay.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LaneAction {
-    /// When.
+    /// When the operator acted.
     pub at: Timestamp,
-    /// What.
+    /// What the operator did.
     pub action: ActionName,
     /// The operator's key.
     #[serde(default, skip_serializing_if = "Option::is_none")]

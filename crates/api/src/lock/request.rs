@@ -44,8 +44,8 @@ pub struct AcquireRequest {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>, min_length = 1, max_length = 128)]
     pub owner: Option<Owner>,
-    /// The lease of locks that are held until this request is settled, such as those of the command that started this
-    /// one. A request that would wait for them is a deadlock.
+    /// The lease of locks that stay held while this request waits, such as those of an outer `tenure lock`. A request
+    /// that would wait for those locks is a deadlock.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub under: Option<Lease>,
@@ -91,7 +91,7 @@ pub struct Wanted {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RenewRequest {
-    /// The lock that the lease must be of.
+    /// If given, the lease must belong to this lock.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub name: Option<LockName>,
@@ -121,7 +121,7 @@ pub struct RenewRequest {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ReleaseRequest {
-    /// With a lease: the lock that it must be of. With a request id: the lock that the request was for.
+    /// With a lease: the lock to which it must belong. With a request id: the lock that the request was for.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub name: Option<LockName>,
@@ -182,7 +182,8 @@ pub struct HandOverRequest {
     #[serde(with = "wire::text")]
     #[schema(value_type = String)]
     pub lease: Lease,
-    /// The session that the grant depends on from now on. Excludes `ttl`. Without both nothing changes.
+    /// The session that the grant depends on from now on. Excludes `ttl`. Without either, the grant keeps its session
+    /// or TTL.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub session: Option<SessionHandle>,
@@ -203,7 +204,7 @@ pub struct ReleaseWithDelayRequest {
     #[serde(with = "wire::text")]
     #[schema(value_type = String)]
     pub lease: Lease,
-    /// For how long the lock stays unavailable. Time without a server counts.
+    /// For how long the lock stays unavailable. The delay also passes while no server runs.
     pub delay: Seconds,
 }
 
@@ -211,7 +212,7 @@ pub struct ReleaseWithDelayRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RecallRequest {
-    /// The time limit.
+    /// The time within which the holder should release the lock.
     pub within: Seconds,
     /// The reason.
     #[serde(with = "wire::text")]
@@ -267,7 +268,7 @@ pub struct LocksQuery {
     /// The largest number of entries, 1 to 1,000; 100 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
-    /// Only these; all known locks if absent.
+    /// Only locks in this state; all known locks if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub state: Option<StateFilter>,
     /// The order.
