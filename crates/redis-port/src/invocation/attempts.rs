@@ -1,12 +1,13 @@
 //! Executes an invocation: reads its locks, runs it on a copy, and commits its changes, again after a conflict.
 //!
-//! This is *optimistic concurrency control*: a write succeeds only if its lock is still as it was read. No other
-//! command of this node uses the keys meanwhile, so only an expiry, a native client or another node causes a conflict.
-//! The first read takes what this node knows, which may be old. That is enough if the commit checks all that the reply
-//! depends on. Otherwise, as for a reply without a write, the program runs again on a current read. Changes of several
-//! keys are one transaction if possible. If they go [`key_by_key`], an attempt can succeed in part, and [`Progress`]
-//! records its writes so that the next attempt does not repeat them. The invariant is that an error reply means that
-//! nothing has changed. So an invocation that fails while such a write is on record ends with [`Error::Unknown`].
+//! This is *optimistic concurrency control*: a write succeeds only if what it depends on, usually the lease, is as it
+//! was read. No other command of this node uses the keys meanwhile, so only an expiry, a native client or another node
+//! causes a conflict. The first read takes what this node knows, which may be old. That is enough if the commit checks
+//! all that the reply depends on. Otherwise, as for a reply without a write, the program runs again on a current read.
+//! Changes of several keys are one transaction if possible. If they go [`key_by_key`], an attempt can succeed in part,
+//! and [`Progress`] records its writes so that the next attempt does not repeat them. The invariant is that an error
+//! reply means that nothing has changed. So an invocation that fails while such a write is on record ends with
+//! [`Error::Unknown`].
 
 mod key_by_key;
 
