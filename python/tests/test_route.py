@@ -184,6 +184,34 @@ def test_503_on_an_old_connection_is_followed_by_one_new_connection() -> None:
     assert sending.schedule() == [(0, 0), (0, 0)]
 
 
+@pytest.mark.parametrize("live", range(3))
+def test_answer_is_reported_until_its_server_refuses_connections(live: int) -> None:
+    route = route_to(3)
+    sending = Sending(route, acquire())
+    for index in range(3):
+        if index == live:
+            sending.attempts.record_failure(sending.send(), UnavailableError("no majority", retry_after=1), 0)
+        else:
+            sending.refuse()
+    with pytest.raises(UnavailableError, match="no majority") as raised:
+        sending.next()
+    # The pause is still that of the last attempt.
+    assert raised.value.retry_after == (1 if live == 2 else 0)
+    sending = Sending(route, acquire())
+    for index in range(3):
+        sending.refuse()
+        assert str(route.late_error()) == ("no majority" if index < live else "refused")
+
+
+def test_answer_is_forgotten_after_a_success() -> None:
+    route = route_to(2)
+    sending = Sending(route, acquire())
+    sending.attempts.record_failure(sending.send(), UnavailableError("no majority"), 0)
+    sending.attempts.record_response(sending.send())
+    Sending(route, acquire()).refuse()
+    assert str(route.late_error()) == "refused"
+
+
 @pytest.mark.parametrize(("count", "timeouts"), [(1, [1, 2, 4]), (3, [1, 2, 4]), (5, [1, 1, 2, 4, 6])])
 def test_slow_network_gets_more_time_to_connect(count: int, timeouts: list[float]) -> None:
     sending = Sending(route_to(count), keep_alive())

@@ -13,9 +13,10 @@ other to new connections, some of which lead to the silent node again.
 
 import math
 from collections import deque
+from typing import NamedTuple
 
 from tenure._http import Request
-from tenure._problems import OverloadError
+from tenure._problems import ForeignResponseError, OverloadError
 from tenure._sync import Latch
 from tenure._url import Server
 from tenure.errors import OutcomeUnknownError, UnavailableError
@@ -30,6 +31,13 @@ CHECK_INTERVAL = 0.2
 EARLIER_ATTEMPT_WAIT = 0.001
 
 Failure = UnavailableError | OutcomeUnknownError
+
+
+class Answer(NamedTuple):
+    """Why a server has not executed a request, in its own words."""
+
+    server_index: int
+    text: str
 
 
 class Choice:
@@ -52,6 +60,8 @@ class Route:
         """Whether another connection can lead to another node."""
         self.last_failure: str | None = None
         """`None` after a response."""
+        self.last_answer: Answer | None = None
+        """`None` after a response, and after a failure to connect to its server."""
         self._hedged_at: deque[float] = deque([-math.inf] * HEDGES_PER_SECOND_MAX, HEDGES_PER_SECOND_MAX)
 
     def move(self, old: Choice, index: int) -> Choice:
@@ -83,13 +93,14 @@ class Route:
 class Attempt:
     """A request on one connection."""
 
-    __slots__ = ("began", "choice", "connect_timeout", "index", "is_first", "is_on_old_connection", "wait")
+    __slots__ = ("began", "choice", "connect_timeout", "index", "is_first", "is_on_old_connection", "is_sent", "wait")
 
     def __init__(self, choice: Choice, index: int, is_first: bool, began: float, connect_timeout: float) -> None:
         self.choice, self.index, self.began, self.connect_timeout = choice, index, began, connect_timeout
         self.is_first = is_first
         """Whether it is the first with this choice. The others need a new connection."""
         self.is_on_old_connection = False
+        self.is_sent = False
         self.wait = CHECK_INTERVAL
         """How long to wait for its response in this round."""
 
@@ -109,6 +120,8 @@ class Attempts:
         self._is_next_due = True
         self._slow_connects = 0
         self._failure: Failure | None = None
+        # Also kept here: the response to a shared request clears that of the route, even if all its entries fail.
+        self._answer: Answer | None = None
 
     def next_round(self, now: float) -> list[Attempt]:
         """The attempts to wait for, one after the other. The first may be new. Raises the error if there are none."""
@@ -138,6 +151,7 @@ class Attempts:
             self._hedge_at = now + self._delay
         else:
             self._hedge_at, self._give_up_at = now + self._request.hold + self._delay, now + self._timeout
+        attempt.is_sent = True
         self._open.insert(0, attempt)
 
     def record_rejection(self, attempt: Attempt) -> None:
@@ -150,8 +164,8 @@ class Attempts:
         # Timers can end a little early.
         is_slow_connect = attempt not in self._open and now - attempt.began >= 0.9 * attempt.connect_timeout
         self._slow_connects += is_slow_connect
+        self._failure = _more_telling(self._failure, self._prefer_answer(attempt, error))
         self.record_rejection(attempt)
-        self._failure = _more_telling(self._failure, error)
         self._route.last_failure = str(self._failure)
         if not self._open and isinstance(self._failure, OutcomeUnknownError):
             self._is_next_due = False
@@ -166,9 +180,23 @@ class Attempts:
     def record_response(self, attempt: Attempt) -> Choice:
         """Records the response that counts. Returns the choice to which its connection belongs."""
         self._route.last_failure = None
+        self._route.last_answer = None
         if attempt.index != attempt.choice.index or (self._request.is_keep_alive and not attempt.is_first):
             return self._route.move(attempt.choice, attempt.index)
         return attempt.choice
+
+    def _prefer_answer(self, attempt: Attempt, error: Failure) -> Failure:
+        """Gives a failure to connect the text of another server's answer. The pause after it stays the same."""
+        if not isinstance(error, UnavailableError) or isinstance(error, ForeignResponseError) or error.is_final:
+            return error
+        answer = self._route.last_answer or self._answer
+        if attempt in self._open:
+            self._answer = self._route.last_answer = Answer(attempt.index, str(error))
+        elif answer and not attempt.is_sent:
+            if answer.server_index != attempt.index:
+                return UnavailableError(answer.text)
+            self._answer = self._route.last_answer = None
+        return error
 
     def _is_hedge_due(self, now: float) -> bool:
         if not self._open or self._delay == math.inf:
