@@ -143,8 +143,10 @@ func (t *transport) sendBatch(ctx context.Context, c call, response *wire.BatchR
 			continue
 		}
 		results[i].err = errorOfProblem(entry.Error)
-		if t.mustMove(shortCall, results[i].err) {
-			t.move(route, fmt.Errorf("%s: %w", route.address, results[i].err))
+		cause := fmt.Errorf("%s: %w", route.address, results[i].err)
+		t.updateAnswer(route.address, cause)
+		if t.mustMove(shortCall, cause) {
+			t.move(route, cause)
 		}
 	}
 	return results

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net"
 	"net/http"
 	"reflect"
 	"slices"
@@ -74,6 +75,11 @@ func isFailure(err error) bool { return errors.As(err, new(*failure)) }
 
 // isOutage is false for an entry that has only taken longer than the others of its batch.
 func isOutage(err error) bool { return isFailure(err) && detailsOf(err).Reason != "slow" }
+
+func isConnectFailure(err error) bool {
+	var operation *net.OpError
+	return errors.As(err, &operation) && operation.Op == "dial"
+}
 
 func mayHaveEffect(err error) bool {
 	var f *failure

@@ -47,6 +47,12 @@ type call struct {
 	body          any
 }
 
+// An answer is Tenure's 503 from one address.
+type answer struct {
+	address *url.URL
+	err     error
+}
+
 // transport sends calls to the current address, and moves to the next after a failure.
 type transport struct {
 	addresses    []*url.URL
@@ -61,6 +67,7 @@ type transport struct {
 
 	route          atomic.Pointer[route]
 	outage         atomic.Pointer[error]     // the last failure, unless Tenure has responded since
+	lastAnswer     atomic.Pointer[answer]    // of this outage, unless a connection to its address has failed since
 	respondedAt    atomic.Pointer[time.Time] // when Tenure has last accepted the key; nil if never
 	untrustedMoves atomic.Int64              // in a row, after a certificate that is not trusted
 	isClosed       atomic.Bool
@@ -141,6 +148,7 @@ func (t *transport) sendOn(ctx context.Context, r *route, c call, response wire.
 	}
 	if isFailure(err) {
 		err = fmt.Errorf("%s: %w", r.address, err)
+		t.updateAnswer(r.address, err)
 		if ctx.Err() == nil && t.mustMove(c.kind, err) {
 			t.move(r, err)
 		}
@@ -148,6 +156,7 @@ func (t *transport) sendOn(ctx context.Context, r *route, c call, response wire.
 		now := time.Now()
 		t.respondedAt.Store(&now)
 		t.outage.Store(nil)
+		t.lastAnswer.Store(nil)
 	}
 	return err
 }
@@ -261,17 +270,33 @@ func (t *transport) replaceRoute(from *route, index int) bool {
 // recordOutage logs only the first failure of an outage.
 func (t *transport) recordOutage(cause error) {
 	if t.outage.Swap(&cause) == nil {
-		t.log.warn(context.Background(), "tenure: request failed; the client retries", "error", cause)
+		t.log.warn(context.Background(), "tenure: request failed; the client retries", "error", t.preferAnswer(cause))
 	}
+}
+
+func (t *transport) updateAnswer(address *url.URL, err error) {
+	if detailsOf(err).status == http.StatusServiceUnavailable {
+		t.lastAnswer.Store(&answer{address: address, err: err})
+	} else if last := t.lastAnswer.Load(); last != nil && last.address == address && isConnectFailure(err) {
+		t.lastAnswer.CompareAndSwap(last, nil)
+	}
+}
+
+// preferAnswer replaces a failure to connect by the answer of another server. The result is only for reports.
+func (t *transport) preferAnswer(cause error) error {
+	if last := t.lastAnswer.Load(); last != nil && isConnectFailure(cause) {
+		return last.err
+	}
+	return cause
 }
 
 // explain returns the best cause for a call without a result, given its own last error if it has one.
 func (t *transport) explain(last error) error {
 	if last != nil && !errors.Is(last, errMoved) {
-		return last
+		return t.preferAnswer(last)
 	}
 	if outage := t.outage.Load(); outage != nil {
-		return *outage
+		return t.preferAnswer(*outage)
 	}
 	return fmt.Errorf("%s: %w; check that the server is running and reachable", t.route.Load().address, errNoResponse)
 }

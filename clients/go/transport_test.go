@@ -10,9 +10,12 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
+	"io"
+	"log/slog"
 	"math/big"
 	"net"
 	"net/http"
+	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
@@ -53,6 +56,27 @@ func TestSecondAddressIsUsedWithItsPathAndHeaders(t *testing.T) {
 	urls := refusingURL(t) + " , " + strings.Replace(address, "http", "HTTP", 1) + "/tenure/ "
 	c := s.client(WithURL(urls), WithHeaders("X-Team: a b\r\n\n X-Zone:1"))
 	expect(t, must(c.Lock(background, "a")).Unlock(), nil)
+}
+
+func TestAnswerIsReportedUntilItsServerRefusesConnections(t *testing.T) {
+	t.Parallel()
+	live := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		w.WriteHeader(http.StatusServiceUnavailable)
+		fmt.Fprint(w, `{"type":"urn:tenure:unavailable","code":"unavailable","status":503,"detail":"no majority"}`)
+	}))
+	defer live.Close()
+	quiet := WithLogger(slog.New(slog.NewTextHandler(io.Discard, nil)))
+	c := must(New(WithURLs(live.URL, refusingURL(t), refusingURL(t)), quiet))
+	attempt := func() error {
+		return c.transport.explain(c.transport.send(background, call{path: "locks/a"}, &wire.LockView{}))
+	}
+	for range 3 {
+		expectText(t, attempt(), "no majority")
+	}
+	live.Close()
+	for range 3 {
+		expectText(t, attempt(), "connection refused")
+	}
 }
 
 func TestRetryDelayDoublesUpToASecond(t *testing.T) {
