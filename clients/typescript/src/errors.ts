@@ -94,7 +94,7 @@ function describeReason({ reason, by, why }: Problem): string {
   return explanation ? `${reason} (${explanation})` : `${reason}`;
 }
 
-/** No server has executed the request. `cause` is the last failure. */
+/** No server has executed the request. `cause` tells why. */
 export class UnavailableError extends TenureError {
   override readonly name: string = "UnavailableError";
 }

@@ -115,8 +115,9 @@ function toFailure(thrown: Error & { errors?: Error[] }, request: http.ClientReq
   const socket = request?.socket as TLSSocket | null | undefined;
   const isUntrusted =
     Boolean(socket?.authorizationError) && socket?.authorizationError === (error.code ?? (error.message as unknown));
-  const isUnsent = !request || isUntrusted || error.syscall === "connect" || error.syscall === "getaddrinfo";
+  const isConnectFailure = error.syscall === "connect" || error.syscall === "getaddrinfo";
+  const isUnsent = !request || isUntrusted || isConnectFailure;
   // The server may have closed the idle connection just now.
   const pauseMs = request?.reusedSocket ? 0 : undefined;
-  return { kind: "failed", error, mayBeExecuted: !isUnsent, isUntrusted, pauseMs };
+  return { kind: "failed", error, mayBeExecuted: !isUnsent, isUntrusted, isConnectFailure, pauseMs };
 }

@@ -35,6 +35,8 @@ export class Servers {
   readonly #headers: ExtraHeaders;
   readonly #warn: Warn;
   #route: Route | undefined;
+  /** The last 503 of this outage, unless a connection to its address has failed since. */
+  #answer: { address: Address; error: Error } | undefined;
   #movesAtReply = 0;
   #unknownSessionAt = -Infinity;
   #lastWarning: { message: string; at: number } | undefined;
@@ -94,12 +96,10 @@ export class Servers {
     // It replaces 401 after many wrong keys from one address.
     const isLimited = outcome.kind === "rejected" && outcome.rejection.limit === "auth_failures";
     const hasNewKey = (isRefused || isLimited) && this.#credentials.replaceKey(key);
-    if (outcome.kind === "failed") {
-      if (this.#mustMove(outcome, call)) this.move(moves, outcome.error);
-      return outcome;
-    }
+    if (outcome.kind === "failed") return this.#recordFailure(outcome, call, moves);
     this.repliedAt = now();
     this.outage = undefined;
+    this.#answer = undefined;
     this.#movesAtReply = this.moves;
     if (outcome.kind === "done") this.#credentials.accept(key);
     if (outcome.kind === "done" || !hasNewKey) return outcome;
@@ -113,7 +113,7 @@ export class Servers {
     if (whole.kind !== "done") return lacksRoute(whole) ? undefined : call.body.requests.map(() => whole);
     const outcomes = whole.body.results.map(interpretResult);
     for (const outcome of outcomes) {
-      if (outcome.kind === "failed" && this.#mustMove(outcome, call)) this.move(moves, outcome.error);
+      if (outcome.kind === "failed") this.#recordFailure(outcome, call, moves);
     }
     return outcomes;
   }
@@ -135,6 +135,16 @@ export class Servers {
   disconnect(): void {
     this.#route?.leave();
     this.#route = undefined;
+  }
+
+  /** Moves if necessary. A failure to connect gets the answer of another server as its error. */
+  #recordFailure(failure: Failure, call: Call<unknown>, moves: number): Failure {
+    const address = this.#address(moves);
+    if (failure.isAnswer) this.#answer = { address, error: failure.error };
+    if (failure.isConnectFailure && this.#answer?.address === address) this.#answer = undefined;
+    const error = failure.isConnectFailure && this.#answer ? this.#answer.error : failure.error;
+    if (this.#mustMove(failure, call)) this.move(moves, error);
+    return { ...failure, error };
   }
 
   /** A holder stays at an overloaded server, which still renews its session but may refuse new connections. */

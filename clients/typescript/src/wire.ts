@@ -54,6 +54,9 @@ export interface Failure {
   /** The status of a response that is not Tenure's. */
   foreignStatus?: number;
   isUntrusted?: boolean;
+  isConnectFailure?: boolean;
+  /** Tenure's own 503. */
+  isAnswer?: boolean;
   isOverload?: boolean;
   /** The server is still executing this entry of a shared request. That is no outage. */
   isSlow?: boolean;
@@ -236,8 +239,9 @@ function interpretRejection(rejection: Rejection): Outcome<never> {
     return { kind: "failed", error: toCause(rejection), mayBeExecuted: false, pauseMs, rejection };
   }
   if (status < 502) return { kind: "rejected", rejection };
+  const isAnswer = status === 503;
   const [isOverload, isSlow] = [reason === "overloaded", reason === "slow"];
-  return { kind: "failed", error: toCause(rejection), mayBeExecuted: status !== 503, isOverload, isSlow };
+  return { kind: "failed", error: toCause(rejection), mayBeExecuted: !isAnswer, isAnswer, isOverload, isSlow };
 }
 
 /** Whether an attempt without a result may have been executed. */

@@ -1,9 +1,13 @@
 /** Requests that can never succeed are repeated with pauses, and their error names the cause. */
 
 import assert from "node:assert/strict";
+import http from "node:http";
 import { test } from "node:test";
 import type { Locks } from "../src/index.js";
-import { type Exchange, FaultProxy, Server } from "./fixture.js";
+import { Servers } from "../src/servers.js";
+import { readSettings } from "../src/settings.js";
+import { calls as wireCalls } from "../src/wire.js";
+import { type Exchange, FaultProxy, listen, refusingUrl, Server } from "./fixture.js";
 
 const server = await Server.start();
 const REQUESTS_MAX = 20;
@@ -42,4 +46,20 @@ test("leaders pauses after a view that has failed", async (t) => {
   const locks = server.client(t, { headers, connectTimeout: 1 });
   await locks.leaders("a", { signal: AbortSignal.timeout(1000) }).next();
   assert.ok(headers.mock.callCount() <= REQUESTS_MAX);
+});
+
+test("answer is reported until its server refuses connections", async (t) => {
+  const problem = '{"type":"urn:tenure:unavailable","code":"unavailable","detail":"no majority"}';
+  const live = http.createServer((_, response) => response.writeHead(503).end(problem)).unref();
+  const url = [await listen(live), await refusingUrl(t, server), await refusingUrl(t, server)].join();
+  const servers = new Servers(readSettings({ url }, {}).access, () => {});
+  for (const expected of [/no majority/, /ECONNREFUSED/]) {
+    for (let attempts = 0; attempts < 3; attempts++) {
+      const outcome = await servers.send(wireCalls.open(10, ""));
+      assert.ok(outcome.kind === "failed" && !outcome.mayBeExecuted);
+      assert.match(outcome.error.message, expected);
+      assert.match(servers.causeOfTimeout.message, expected);
+    }
+    live.close();
+  }
 });
