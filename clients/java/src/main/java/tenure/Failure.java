@@ -23,10 +23,7 @@ final class Failure extends IOException {
     }
 
     static Failure of(Address address, Throwable cause) {
-        boolean isUnsent = cause instanceof ConnectException
-                || cause instanceof HttpConnectTimeoutException
-                || cause instanceof UnknownHostException
-                || cause instanceof SSLHandshakeException;
+        boolean isUnsent = isConnectFailure(cause) || cause instanceof SSLHandshakeException;
         return new Failure(address.authority() + ": " + describe(cause), cause, !isUnsent, 0);
     }
 
@@ -45,6 +42,12 @@ final class Failure extends IOException {
 
     static Failure rejection(int status, String code, String detail) {
         return new Failure("status " + status + " " + code + ": " + detail, null, status >= 500 && status != 503, 0);
+    }
+
+    static boolean isConnectFailure(Throwable cause) {
+        return cause instanceof ConnectException
+                || cause instanceof HttpConnectTimeoutException
+                || cause instanceof UnknownHostException;
     }
 
     boolean mayHaveRun() {

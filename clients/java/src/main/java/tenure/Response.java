@@ -73,6 +73,10 @@ final class Response {
         return failure != null || (status >= 502 && status <= 504);
     }
 
+    boolean isConnectFailure() {
+        return failure != null && Failure.isConnectFailure(failure.getCause());
+    }
+
     /** Whether the server has responded to the other entries of a request, and still executes this one. */
     boolean isSlow() {
         return status == 504 && text("reason").equals("slow");

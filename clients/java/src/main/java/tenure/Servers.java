@@ -14,6 +14,9 @@ import java.util.function.Consumer;
 final class Servers {
     static final long RESPONSE_NANOS_MAX = TimeUnit.SECONDS.toNanos(5);
 
+    /** Tenure's 503 from one address. */
+    private record Answer(Address address, Failure failure) {}
+
     /** One attempt. Its handler gets one response or failure, unless the attempt is cancelled. */
     final class Attempt {
         private final long movesAtStart = moves;
@@ -41,6 +44,7 @@ final class Servers {
 
         /** Takes the result of one entry. */
         void leaveIfFailed(Response result) {
+            updateAnswer(result);
             if (mustLeaveAfter(result)) {
                 leaveServer(result.toFailure());
             }
@@ -97,16 +101,28 @@ final class Servers {
             return !isOver;
         }
 
-        private void finish(Response response) {
+        private void finish(Response received) {
             if (isOver) {
                 return;
             }
             attempts.remove(this);
+            updateAnswer(received);
+            Response response =
+                    lastAnswer != null && received.isConnectFailure() ? Response.of(lastAnswer.failure()) : received;
             if (!isOptional) {
                 judgeServer(response);
             }
             handler.accept(response);
             cancel();
+        }
+
+        private void updateAnswer(Response response) {
+            Address address = Address.after(movesAtStart, addresses);
+            if (response.status() == 503) {
+                lastAnswer = new Answer(address, response.toFailure());
+            } else if (lastAnswer != null && lastAnswer.address().equals(address) && response.isConnectFailure()) {
+                lastAnswer = null;
+            }
         }
 
         private void judgeServer(Response response) {
@@ -117,6 +133,7 @@ final class Servers {
                 lastFailure = response.toFailure();
             } else {
                 lastFailure = null;
+                lastAnswer = null;
                 lastResponseNanos = System.nanoTime();
             }
         }
@@ -140,6 +157,8 @@ final class Servers {
     private long lastResponseNanos = System.nanoTime();
     /** Null if a server has responded since. */
     private Failure lastFailure;
+    /** Reported in place of failures to connect to other addresses. Null outside an outage. */
+    private Answer lastAnswer;
 
     Servers(
             Scheduler scheduler,

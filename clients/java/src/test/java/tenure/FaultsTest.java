@@ -5,8 +5,12 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.InetAddress;
+import java.net.InetSocketAddress;
+import java.net.Socket;
 import java.time.Duration;
 import java.util.List;
+import java.util.function.Supplier;
 import org.junit.jupiter.api.Test;
 
 final class FaultsTest extends Fixture {
@@ -21,6 +25,23 @@ final class FaultsTest extends Fixture {
         // The outcome is unknown if the limit comes during an attempt.
         eventually(() ->
                 assertThrows(TenureException.class, () -> client.tryAcquire("a")) instanceof UnavailableException);
+    }
+
+    @Test
+    void answerIsReportedUntilItsServerRefusesConnections() throws Exception {
+        var proxy = own(new Proxy(server));
+        var reserved = own(new Socket());
+        reserved.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0));
+        // More addresses than a call has time for, so that its last attempt is refused.
+        String urls = proxy.url + (",http://127.0.0.1:" + reserved.getLocalPort()).repeat(9);
+        Tenure client = own(builder(urls).connectTimeout(RETRY).build());
+        client.holders("a");
+        Supplier<String> message = () -> assertThrows(UnavailableException.class, () -> client.holders("a"))
+                .getMessage();
+        proxy.rule = request -> Proxy.problem(503, "unavailable");
+        assertTrue(message.get().contains("status 503"));
+        proxy.close();
+        eventually(() -> message.get().contains("ConnectException"));
     }
 
     @Test
