@@ -1,18 +1,20 @@
 //! Advice for a server that is unavailable.
 //!
-//! [`tenure::Error::Unavailable`] has no code, and a new field would break the library's users. So two hints depend on its
-//! text. If that text changes, they give way to a more general hint.
+//! [`tenure::Error::Unavailable`] has no code, and a new field would break the library's users. So three hints depend on
+//! its text. If that text changes, they give way to a more general hint.
 
 use std::time::Duration;
 
 /// Part of the reason of a server that reads its data, or of a node that is no member yet.
 const START_REASON: &str = "the server starts";
+/// Part of the reason of a node without a majority. It comes without a delay if the last attempt was at another node.
+const NO_MAJORITY_REASON: &str = "cannot reach a majority";
 
 /// [`with_advice`] that fits the reason. `retry_after` is zero unless the server has responded.
 pub(crate) fn with_hint(why: &str, retry_after: Duration) -> String {
     let advice = if why.contains(START_REASON) {
         "try again in a moment; a new or emptied node of a cluster waits for: tenure cluster add"
-    } else if !retry_after.is_zero() {
+    } else if !retry_after.is_zero() || why.contains(NO_MAJORITY_REASON) {
         "try again in a moment; if it lasts, see: tenure health, tenure cluster status"
     } else if why.ends_with(": Connection refused") && is_loopback(why) {
         "no server is running there: start one with tenure serve, or set TENURE_URL; for a cluster, see: tenure health"
@@ -69,6 +71,7 @@ mod tests {
     fn url_is_not_doubted_if_the_server_has_responded() {
         assert!(with_hint("any reason", Duration::ZERO).contains("URL"));
         assert!(!with_hint("any reason", SECOND).contains("URL"));
+        assert!(!with_hint("this node cannot reach a majority", Duration::ZERO).contains("URL"));
     }
 
     #[test]

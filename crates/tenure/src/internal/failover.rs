@@ -13,6 +13,8 @@ use std::time::Duration;
 
 use tenure_runtime::Moment;
 
+use super::{Failure, Obstacle};
+
 /// After this time without an answer, the next route is tried.
 pub(crate) const LATE: Duration = Duration::from_secs(1);
 /// The time between two probes while the server holds calls and nothing else is answered.
@@ -46,6 +48,8 @@ pub(crate) struct Failover<C> {
     asked_at: Option<Moment>,
     /// Whether a call has failed on it since then, with an unknown outcome.
     has_failed: bool,
+    /// The position of the last server that has said in this outage why it cannot serve, and its words.
+    last_answer: Option<(usize, String)>,
 }
 
 impl<C: Clone> Failover<C> {
@@ -60,6 +64,7 @@ impl<C: Clone> Failover<C> {
             checked_at: Moment::default(),
             asked_at: None,
             has_failed: false,
+            last_answer: None,
         }
     }
 
@@ -92,6 +97,7 @@ impl<C: Clone> Failover<C> {
     /// `route` has answered a call that began on the route with the number `first`. Returns whether the client moves
     /// there. It does not if another call has moved it meanwhile.
     pub(crate) fn answered(&mut self, first: u64, route: &Route<C>, now: Moment) -> bool {
+        self.last_answer = None;
         let moves = self.current.number == first && route.number != first;
         if moves {
             self.current = route.clone();
@@ -102,6 +108,20 @@ impl<C: Clone> Failover<C> {
             self.spares.retain(|_, (spare, made)| is_spare(spare) && now.since(*made) < LATE);
         }
         moves
+    }
+
+    /// Takes a failure on `route`. A failure to connect gets the text of another server's answer, and keeps its delay.
+    pub(crate) fn prefer_answer(&mut self, route: &Route<C>, failure: &mut Failure) {
+        let Failure::Unavailable { retry_after, why, obstacle } = failure else { return };
+        match *obstacle {
+            Obstacle::Proxy | Obstacle::Settings => {}
+            // The answer of a server always has a delay.
+            Obstacle::Outage if retry_after.is_zero() => match &self.last_answer {
+                Some((server, answer)) if *server != route.server => why.clone_from(answer),
+                _ => self.last_answer = None,
+            },
+            _ => self.last_answer = Some((route.server, why.clone())),
+        }
     }
 
     /// Whether a call that began on the route `first` and waits on `route` has to be sent again, on the current one.
@@ -191,6 +211,30 @@ mod tests {
         assert_eq!(have_left(&failover), [false; 3]);
         failover.answered(first.number, &second, at(10));
         assert_eq!(have_left(&failover), [true, false, true]);
+    }
+
+    #[test]
+    fn an_answer_is_reported_until_its_server_refuses_connections_or_a_call_succeeds() {
+        let mut failover = Failover::new(2, ());
+        let live = failover.current().clone();
+        let dead = next(&mut failover, &live, 0).unwrap();
+        let answer = || Failure::Unavailable {
+            retry_after: LATE,
+            why: "no majority".to_owned(),
+            obstacle: Obstacle::Outage,
+        };
+        let refuse = |failover: &mut Failover<()>, route: &Route<()>| {
+            let mut failure = Failure::unavailable("refused");
+            failover.prefer_answer(route, &mut failure);
+            failure
+        };
+        failover.prefer_answer(&live, &mut answer());
+        assert_eq!(refuse(&mut failover, &dead), Failure::unavailable("no majority"));
+        assert_eq!(refuse(&mut failover, &live), Failure::unavailable("refused"));
+        assert_eq!(refuse(&mut failover, &dead), Failure::unavailable("refused"));
+        failover.prefer_answer(&live, &mut answer());
+        failover.answered(live.number, &live, at(10));
+        assert_eq!(refuse(&mut failover, &dead), Failure::unavailable("refused"));
     }
 
     #[test]

@@ -203,7 +203,7 @@ impl Router {
                     return Err(Failure::Unknown("no response from the server; the client uses another connection".into()));
                 }
             };
-            let failure = match result {
+            let mut failure = match result {
                 Err(failure)
                     if matches!(failure, Failure::Unavailable { .. }) || failure.is_of_key() =>
                 {
@@ -221,6 +221,7 @@ impl Router {
                     return result.map(|()| (first, route.number));
                 }
             };
+            self.failover.lock().prefer_answer(&route, &mut failure);
             tried += 1;
             let goes_on = tried < self.routes_after(&failure);
             let failure = worth_reporting(reported, failure);
@@ -246,7 +247,10 @@ impl Router {
         while !open.is_empty() {
             let tried_max = match self.runtime.until(late_at, first_result(&mut open)).await {
                 None => routes_max,
-                Some((_, Err(failure))) if failure.is_transient() || failure.rejects_client() => {
+                Some((route, Err(mut failure)))
+                    if failure.is_transient() || failure.rejects_client() =>
+                {
+                    self.failover.lock().prefer_answer(&route, &mut failure);
                     let routes =
                         if open.is_empty() { self.routes_after(&failure) } else { routes_max };
                     reported = Some(worth_reporting(reported, failure));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tenure::api::ActionName;
 use tenure::config::{Settings, read_key_file};
 use tenure::{Connect, ConnectError, Error, Grant, Outage, Reachability, State, Tenure};
+use tenure_test_databases::free_address;
 use tenure_test_databases::proxy::Proxy;
 
 use crate::world::{KEY, Server, soon, until, wait_until, watch};
@@ -101,6 +102,24 @@ async fn responses_of_a_proxy_do_not_end_a_wait() {
         soon(begun).await.unwrap().unwrap();
         grant.release().await.unwrap();
         soon(waiter).await.unwrap().release().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn the_answer_of_a_live_node_is_reported_in_place_of_refused_connections() {
+    let server = Server::start("memory");
+    let is_answer = |error: Error| error.to_string().contains("no majority");
+    for position in 0..3 {
+        let mut urls = vec![format!("http://{}", free_address()); 3];
+        urls[position] = server.url();
+        let connect = Tenure::at(&urls.join(",")).api_key(KEY).retry(CONNECT_TIMEOUT);
+        let tenure = connect.clone().connect().await.unwrap();
+        server.proxy.answer_without_majority();
+        let refused = soon(connect.connect()).await.unwrap_err().to_string();
+        assert!(refused.contains("no majority"), "{position}: {refused}");
+        // The first attempt can meet the connection that the proxy has cut.
+        wait_until(async || tenure.lock("a").try_acquire().await.is_err_and(is_answer)).await;
+        server.proxy.answer_instead(None);
     }
 }
 

@@ -64,6 +64,15 @@ impl FaultyProxy {
         self.tcp.cut();
     }
 
+    /// Answers requests like a node without a majority, until [`Self::answer_instead`] is called.
+    pub(crate) fn answer_without_majority(&self) {
+        let head = "HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\nconnection: close";
+        let body = r#"{"type":"urn:tenure:unavailable","title":"no majority","status":503,"code":"unavailable"}"#;
+        let answer = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        *self.plan.instead.lock().unwrap() = Some(answer);
+        self.tcp.cut();
+    }
+
     /// Delays answers from now on.
     pub(crate) fn slow_answers(&self, by: Duration) {
         *self.plan.slow.lock().unwrap() = by;
