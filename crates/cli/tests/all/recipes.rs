@@ -104,6 +104,8 @@ fn deploys_take_turns_and_wait_during_a_freeze() {
     let [_, deploy, begin, end, freeze, thaw, ..] = ci_recipes();
     let server = server_for_pipelines();
     let [one, other] = ["one", "other"].map(|name| Machine::new(&server, name));
+    // A pipeline that never got the lock.
+    other.run_twice(&end);
     // The second time, the file has a lease that has ended.
     for (take, release) in [(&begin, &end), (&freeze, &thaw)].repeat(2) {
         one.run_twice(take);
