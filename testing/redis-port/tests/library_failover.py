@@ -4,9 +4,9 @@ import signal
 from collections.abc import Awaitable, Callable
 
 from harness.cluster import Node
-from harness.waiting import wait_until
+from harness.waiting import LIMIT, wait_until
 from lock_libraries import Library, LibraryClient
-from resp import connect_anonymously
+from resp import connect_anonymously, repeat_until_answered
 from servers import MASTER_NAME, Servers, Storage, Tenure
 
 Fault = Callable[[Node], Awaitable[None]]
@@ -59,3 +59,16 @@ async def find_master(servers: Servers, tenure: Tenure) -> Node:
         return next((node for node, port in tenure.ports.items() if named == {port}), None)
 
     return await wait_until("all nodes name one master", find)
+
+
+async def wait_for_renewal(servers: Servers, tenure: Tenure, key: str) -> None:
+    port = next(port for node, port in tenure.ports.items() if not node.is_faulty)
+    remaining = [await repeat_until_answered(servers, port, ("PTTL", key))]
+
+    async def has_risen() -> bool:
+        remaining.append(await repeat_until_answered(servers, port, ("PTTL", key)))
+        assert remaining[-1] >= 0, "the lock is lost"
+        # An election can add a little time, too.
+        return bool(remaining[-1] > min(remaining) + 3000)
+
+    await wait_until("the library renews its lock", has_risen, 2 * LIMIT)

@@ -4,11 +4,19 @@ import time
 
 import pytest
 
-from harness.waiting import LIMIT, wait_until
-from library_failover import Fault, drained, find_master, killed, prepare_sentinels, silent, start_with_sentinels
+from harness.waiting import wait_until
+from library_failover import (
+    Fault,
+    drained,
+    find_master,
+    killed,
+    prepare_sentinels,
+    silent,
+    start_with_sentinels,
+    wait_for_renewal,
+)
 from lock_libraries import LONG_TTL, Library, LibraryClient
 from machine_stalls import repeat_after_stall
-from resp import repeat_until_answered
 from roster import wait_for_master
 from servers import Servers, Tenure
 
@@ -108,19 +116,6 @@ async def test_holder_sees_no_error_while_each_node_is_killed_in_turn(servers: S
         await find_master(servers, tenure)
     assert await holder.release()
     assert await other.acquire("job")
-
-
-async def wait_for_renewal(servers: Servers, tenure: Tenure, key: str) -> None:
-    port = next(port for node, port in tenure.ports.items() if not node.is_faulty)
-    remaining = [await repeat_until_answered(servers, port, ("PTTL", key))]
-
-    async def has_risen() -> bool:
-        remaining.append(await repeat_until_answered(servers, port, ("PTTL", key)))
-        assert remaining[-1] >= 0, "the lock is lost"
-        # An election can add a little time, too.
-        return bool(remaining[-1] > min(remaining) + 3000)
-
-    await wait_until("the library renews its lock", has_risen, 2 * LIMIT)
 
 
 async def check_held(library: Library, tenure: Tenure, first_token: int) -> None:
