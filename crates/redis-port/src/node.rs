@@ -1,6 +1,7 @@
 //! What a node says about itself to clients that connect.
 
 use bytes::Bytes;
+use tenure_runtime::system_time;
 
 use crate::Port;
 use crate::error::{Error, shown};
@@ -9,6 +10,9 @@ use crate::request::{UpperCase, integer};
 
 /// With this version, clients release by `DELEX` and not by `WATCH` and `MULTI`.
 const REDIS_VERSION: &str = "8.4.0";
+/// A client with this name has a list of all nodes, and looks for the only master among them. Its requests do not show
+/// that: with one address, Redisson sends the same ones, and does not start unless that node is a master.
+pub(crate) const REPLICATED_CLIENT_NAME: &[u8] = b"tenure-replicated";
 /// The settings that clients read when they connect.
 const SETTINGS: [(&str, &str); 5] = [
     ("databases", "16"),
@@ -30,11 +34,11 @@ pub(crate) fn hello(protocol: Protocol, connection_id: i64) -> Reply {
     ])
 }
 
-pub(crate) fn info() -> Reply {
+pub(crate) fn info(role: &str) -> Reply {
     Reply::text(format!(
         "# Server\r\nredis_version:{REDIS_VERSION}\r\nserver_name:tenure\r\nredis_mode:standalone\r\narch_bits:64\r\n\r\n\
          # Persistence\r\nloading:0\r\n\r\n\
-         # Replication\r\nrole:master\r\nconnected_slaves:0\r\n\r\n\
+         # Replication\r\nrole:{role}\r\nconnected_slaves:0\r\n\r\n\
          # Cluster\r\ncluster_enabled:0\r\n"
     ))
 }
@@ -76,6 +80,19 @@ pub(crate) fn check_wait(name: &[u8], copies: &[Bytes], timeout: &[u8]) -> Resul
 }
 
 impl Port {
+    /// The master is the oldest node in the roster, so it changes only when its enrollment has ended.
+    pub(crate) fn replicated_role(&self) -> Result<&'static str, Error> {
+        let Some(enrollments) = &self.enrollments else { return Ok("master") };
+        if enrollments.nodes().borrow().first().is_none_or(|oldest| oldest.id != enrollments.id) {
+            return Ok("slave");
+        }
+        // After a stall, its copy of the roster is out of date, and it would call the client back.
+        if enrollments.current().has_lapsed_since(system_time()) {
+            return Err(Error::unavailable("another node may be the master by now"));
+        }
+        Ok("master")
+    }
+
     /// An error if clients are better served by another node.
     pub(crate) fn check_ready(&self) -> Result<(), Error> {
         self.service.refuse_while_draining()?;

@@ -146,6 +146,10 @@ impl<'a> Session<'a> {
         !self.subscriptions.is_empty() && self.protocol == Protocol::Resp2
     }
 
+    fn has_replicated_name(&self) -> bool {
+        self.name.as_deref() == Some(node::REPLICATED_CLIENT_NAME)
+    }
+
     /// Clients usually have no password for Sentinels.
     fn identify_unless_sentinel(&mut self, client: &dyn Client) -> Result<(), Error> {
         if self.port.sentinel.is_some() { Ok(()) } else { self.identify(client).map(drop) }
@@ -206,12 +210,20 @@ impl<'a> Session<'a> {
                 self.database = Database::new(integer(number)?)?;
                 Ok(Reply::OK)
             }
-            (b"INFO", _) => Ok(node::info()),
+            (b"INFO", _) if self.has_replicated_name() => {
+                self.port.replicated_role().map(node::info)
+            }
+            (b"INFO", _) => Ok(node::info("master")),
             (b"ROLE", []) => Ok(node::role()),
             (b"TIME", []) => Ok(node::time()),
             (b"CONFIG", [subcommand, names @ ..]) => node::config(subcommand, names),
             (b"CLUSTER", [_, ..]) => {
                 Err(Error::usual("This instance has cluster support disabled"))
+            }
+            // Redisson 3.17 waits for the replicas that it has found. Each node can read a write once it is acknowledged.
+            (b"WAIT", [copies, timeout]) if self.has_replicated_name() => {
+                node::check_wait(name, &[], timeout)?;
+                Ok(Reply::Integer(integer(copies)?.max(0)))
             }
             (b"WAIT", [_, timeout]) => {
                 node::check_wait(name, &arguments[..1], timeout).map(|()| Reply::Integer(0))

@@ -4,10 +4,14 @@ import java.time.Duration;
 import org.redisson.Redisson;
 import org.redisson.api.RLock;
 import org.redisson.api.RedissonClient;
+import org.redisson.config.BaseConfig;
 import org.redisson.config.Config;
 
 /** Redisson's `RLock`, in versions 3 and 4. */
 final class RedissonDriver extends Driver {
+    /** If set, the addresses are replicated servers, and this is the client's name. It can be empty. */
+    private static final String REPLICATED = System.getProperty("replicated");
+
     private final RedissonClient client = Redisson.create(configure());
     private RedissonClient watchdogClient;
     private RLock held;
@@ -19,9 +23,15 @@ final class RedissonDriver extends Driver {
     static Config configure() {
         var config = new Config();
         String[] urls = ADDRESSES.stream().map(address -> "redis://" + address).toArray(String[]::new);
-        var servers = MASTER.isEmpty()
-                ? config.useSingleServer().setAddress(urls[0])
-                : config.useSentinelServers().setMasterName(MASTER).addSentinelAddress(urls);
+        BaseConfig<?> servers;
+        if (REPLICATED != null) {
+            servers = config.useReplicatedServers().addNodeAddress(urls);
+            servers.setClientName(REPLICATED.isEmpty() ? null : REPLICATED);
+        } else if (MASTER.isEmpty()) {
+            servers = config.useSingleServer().setAddress(urls[0]);
+        } else {
+            servers = config.useSentinelServers().setMasterName(MASTER).addSentinelAddress(urls);
+        }
         servers.setPassword(PASSWORD);
         if (!DETECTS_SILENCE) {
             // The default of 3 s is too little for a JVM that starts on a busy machine.
