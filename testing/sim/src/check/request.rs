@@ -34,8 +34,16 @@ struct Request {
     returned_tokens: BTreeMap<String, u64>,
     /// The token of each lock, as committed. A lock must not have two.
     granted: BTreeMap<String, u64>,
-    /// How many grants of each lock have ended since this request.
-    forgotten_after: BTreeMap<String, usize>,
+    /// As of its first commit or its cancellation, from which on a record must remember it.
+    earlier_ends: Option<Ends>,
+}
+
+/// Counts the ends of requests, which push earlier ones out of a record's memory.
+#[derive(Clone, Debug, Default)]
+struct Ends {
+    by_lock: BTreeMap<String, usize>,
+    /// A record also remembers a cancellation whose request it has never seen. Each counts for all locks.
+    cancellations: usize,
 }
 
 /// All requests.
@@ -44,8 +52,9 @@ pub(super) struct Requests {
     /// In a run, each request has its own owner.
     by_owner: BTreeMap<String, Request>,
     owners: BTreeMap<RequestKey, String>,
-    /// Requests that were cancelled before they arrived.
-    given_up_early: BTreeSet<RequestKey>,
+    ends: Ends,
+    /// Also requests that have not arrived yet, each with the ends before its cancellation.
+    given_up: BTreeMap<RequestKey, Ends>,
 }
 
 impl Requests {
@@ -53,7 +62,9 @@ impl Requests {
         let request = self.by_owner.entry(owner.to_owned()).or_default();
         request.possible += 1;
         request.is_of_many |= locks > 1;
-        request.given_up |= self.given_up_early.remove(&key);
+        if let Some(ends) = self.given_up.get(&key) {
+            request.give_up(ends);
+        }
         self.owners.insert(key, owner.to_owned());
     }
 
@@ -69,10 +80,11 @@ impl Requests {
     }
 
     pub(super) fn given_up(&mut self, key: RequestKey) {
-        match self.owners.get(&key) {
-            Some(owner) => self.by_owner.entry(owner.clone()).or_default().given_up = true,
-            None => drop(self.given_up_early.insert(key)),
+        self.ends.cancellations += usize::from(!self.given_up.contains_key(&key));
+        if let Some(owner) = self.owners.get(&key) {
+            self.by_owner.entry(owner.clone()).or_default().give_up(&self.ends);
         }
+        self.given_up.entry(key).or_insert_with(|| self.ends.clone());
     }
 
     /// A grant is returned to a client. For several locks, each may be acquired, released and acquired again before
@@ -99,17 +111,21 @@ impl Requests {
             all.map(|owner| owner.as_str().to_owned()).collect()
         };
         let (old, new) = (there(before), there(after));
-        self.note_ends(name, old.difference(&new).count());
+        // A request can also begin and end in one write.
+        let changed = after.changes.iter().filter_map(|change| change.owner.as_ref());
+        let mut ended = BTreeSet::from_iter(changed.map(|owner| owner.as_str().to_owned()));
+        ended.extend(old.iter().cloned());
+        *self.ends.by_lock.entry(name.to_owned()).or_default() += ended.difference(&new).count();
         for owner in old.difference(&new) {
             self.by_owner.entry(owner.clone()).or_default().there.remove(name);
         }
         for owner in new.difference(&old) {
             let request = self.by_owner.entry(owner.clone()).or_default();
             request.is_committed = true;
+            request.earlier_ends.get_or_insert_with(|| self.ends.clone());
             request.there.insert(name.to_owned());
             request.check(owner)?;
-            let remembered = request.forgotten_after.get(name).is_none_or(|n| *n < REMEMBERED);
-            if request.given_up && remembered {
+            if request.given_up && request.is_remembered(name, &self.ends) {
                 let what = format!("{owner} is in the record of `{name}` after it was cancelled");
                 return violated("G6", what);
             }
@@ -134,8 +150,7 @@ impl Requests {
                 request.granted.insert(name.to_owned(), token);
                 continue;
             }
-            let remembered = request.forgotten_after.get(name).is_none_or(|n| *n < REMEMBERED);
-            if first != token && remembered && !request.is_of_many {
+            if first != token && request.is_remembered(name, &self.ends) && !request.is_of_many {
                 let what = format!(
                     "{} is granted `{name}` twice: {first}, {token}",
                     holder.owner.as_str()
@@ -145,25 +160,63 @@ impl Requests {
         }
         Ok(())
     }
+}
 
-    fn note_ends(&mut self, name: &str, ends: usize) {
-        if ends == 0 {
-            return;
-        }
-        for request in
-            self.by_owner.values_mut().filter(|request| request.is_committed || request.given_up)
-        {
-            *request.forgotten_after.entry(name.to_owned()).or_default() += ends;
-        }
+impl Ends {
+    fn at(&self, name: &str) -> usize {
+        self.by_lock.get(name).unwrap_or(&0) + self.cancellations
     }
 }
 
 impl Request {
+    fn give_up(&mut self, ends: &Ends) {
+        self.given_up = true;
+        self.earlier_ends.get_or_insert_with(|| ends.clone());
+    }
+
+    fn is_remembered(&self, name: &str, ends: &Ends) -> bool {
+        self.earlier_ends
+            .as_ref()
+            .is_none_or(|earlier| ends.at(name) - earlier.at(name) < REMEMBERED)
+    }
+
     fn check(&self, owner: &str) -> Finding {
         let happened = if self.is_of_many { !self.there.is_empty() } else { self.is_committed };
         if happened && self.possible == 0 {
             return violated("G10", format!("{owner} was executed but reported as unavailable"));
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tenure_core::Claim;
+
+    use super::*;
+    use crate::engine::record::WaiterRecord;
+
+    fn key(id: usize) -> RequestKey {
+        RequestKey { session: None, id: id.to_string() }
+    }
+
+    fn with_waiter(id: usize) -> LockRecord {
+        let owner = format!("o-{id}").parse().unwrap();
+        let waiter = WaiterRecord { owner, claim: Claim::Exclusive, absent: false };
+        LockRecord { queue: vec![waiter], ..LockRecord::default() }
+    }
+
+    #[test]
+    fn late_request_may_be_executed_only_after_enough_others_have_ended() {
+        for (cancellations, waits, is_allowed) in [(8, 7, false), (8, 8, true)] {
+            let mut requests = Requests::default();
+            (0..=cancellations).for_each(|id| requests.given_up(key(id)));
+            for id in 0..waits {
+                requests.committed("a", &with_waiter(100 + id), &LockRecord::default()).unwrap();
+            }
+            requests.submitted("o-0", key(0), 1);
+            let finding = requests.committed("a", &LockRecord::default(), &with_waiter(0));
+            assert_eq!(finding.is_ok(), is_allowed, "{cancellations} {waits}");
+        }
     }
 }
