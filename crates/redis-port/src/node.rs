@@ -10,8 +10,7 @@ use crate::request::{UpperCase, integer};
 
 /// With this version, clients release by `DELEX` and not by `WATCH` and `MULTI`.
 const REDIS_VERSION: &str = "8.4.0";
-/// A client with this name has a list of all nodes, and looks for the only master among them. Its requests do not show
-/// that: with one address, Redisson sends the same ones, and does not start unless that node is a master.
+/// A client with this name has a list of all nodes, so even its first `INFO` can show only one master.
 pub(crate) const REPLICATED_CLIENT_NAME: &[u8] = b"tenure-replicated";
 /// The settings that clients read when they connect.
 const SETTINGS: [(&str, &str); 5] = [

@@ -30,6 +30,8 @@ pub(crate) struct Session<'a> {
     is_known: bool,
     /// Set by `CLIENT SETNAME`.
     name: Option<Bytes>,
+    /// Whether the client has sent `INFO REPLICATION`.
+    has_asked_for_role: bool,
     pub(crate) subscriptions: Subscriptions<'a>,
     commands: Commands,
 }
@@ -67,6 +69,7 @@ impl<'a> Session<'a> {
             secret: None,
             is_known: false,
             name: None,
+            has_asked_for_role: false,
             subscriptions: Subscriptions::new(port, id),
             commands: Commands::default(),
         }
@@ -146,8 +149,16 @@ impl<'a> Session<'a> {
         !self.subscriptions.is_empty() && self.protocol == Protocol::Resp2
     }
 
-    fn has_replicated_name(&self) -> bool {
-        self.name.as_deref() == Some(node::REPLICATED_CLIENT_NAME)
+    /// Redisson's `useReplicatedServers` asks each address for its role every second, and moves to each master that it
+    /// finds. So only one node may claim that role. But with one address, Redisson does not start unless the first reply
+    /// claims it. Other clients send the section in lower case, or ask only once.
+    fn info(&mut self, sections: &[Bytes]) -> Result<Reply, Error> {
+        let is_polling =
+            sections == ["REPLICATION"] && std::mem::replace(&mut self.has_asked_for_role, true);
+        if is_polling || self.name.as_deref() == Some(node::REPLICATED_CLIENT_NAME) {
+            return self.port.replicated_role().map(node::info);
+        }
+        Ok(node::info("master"))
     }
 
     /// Clients usually have no password for Sentinels.
@@ -210,10 +221,7 @@ impl<'a> Session<'a> {
                 self.database = Database::new(integer(number)?)?;
                 Ok(Reply::OK)
             }
-            (b"INFO", _) if self.has_replicated_name() => {
-                self.port.replicated_role().map(node::info)
-            }
-            (b"INFO", _) => Ok(node::info("master")),
+            (b"INFO", sections) => self.info(sections),
             (b"ROLE", []) => Ok(node::role()),
             (b"TIME", []) => Ok(node::time()),
             (b"CONFIG", [subcommand, names @ ..]) => node::config(subcommand, names),
@@ -221,7 +229,7 @@ impl<'a> Session<'a> {
                 Err(Error::usual("This instance has cluster support disabled"))
             }
             // Redisson 3.17 waits for the replicas that it has found. Each node can read a write once it is acknowledged.
-            (b"WAIT", [copies, timeout]) if self.has_replicated_name() => {
+            (b"WAIT", [copies, timeout]) if self.port.enrollments.is_some() => {
                 node::check_wait(name, &[], timeout)?;
                 Ok(Reply::Integer(integer(copies)?.max(0)))
             }

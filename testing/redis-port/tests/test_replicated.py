@@ -28,12 +28,21 @@ each_redisson = pytest.mark.libraries(where=lambda library: library.command == R
 
 
 @each_redisson
-async def test_redisson_stays_at_one_node_and_each_unlock_frees_the_lock(servers: Servers, library: Library) -> None:
-    tenure, network = await servers.three_nodes(), Network()
+@pytest.mark.parametrize("name", ["", CLIENT_NAME])
+async def test_redisson_stays_at_one_node_and_each_unlock_frees_the_lock(
+    servers: Servers, library: Library, name: str
+) -> None:
+    tenure = await servers.three_nodes()
+    network = Network()
     master = await find_master(servers, tenure)
-    ports = [await relay.listen(servers.cleanup, partial(network.forward, port)) for port in tenure.ports.values()]
-    client = await start_replicated(servers, library, ports)
-    while network.role_requests[tenure.ports[master]] < ROLE_REQUESTS:
+    # Of several masters, Redisson begins with the last.
+    nodes = sorted(tenure.ports, key=lambda node: node is not master)
+    ports = [await relay.listen(servers.cleanup, partial(network.forward, tenure.ports[node])) for node in nodes]
+    client = await start_replicated(servers, library, ports, name)
+    if not name:
+        await wait_until("Redisson has moved to the master", lambda: network.role_requests[tenure.ports[master]] > 2)
+    until = network.role_requests[tenure.ports[master]] + ROLE_REQUESTS
+    while network.role_requests[tenure.ports[master]] < until:
         await lock_and_unlock(client, tenure)
     assert network.lock_ports == {tenure.ports[master]}
 
@@ -57,7 +66,8 @@ async def test_holder_keeps_its_lock_and_others_go_on_when_the_master_fails(
     await tenure.cluster.start()
     master = await find_master(servers, tenure)
     ports = list(tenure.ports.values())
-    holder, other = [await start_replicated(servers, library, ports, detects_silence=fault is silent) for _ in range(2)]
+    holder = await start_replicated(servers, library, ports, "", detects_silence=fault is silent)
+    other = await start_replicated(servers, library, ports, CLIENT_NAME, detects_silence=fault is silent)
     assert await holder.acquire_in_mode("keep", "job", WATCHDOG_TTL)
     tokens = await tenure.cluster.tokens("job")
     await fault(master)
@@ -94,39 +104,45 @@ async def test_single_node_is_the_master(servers: Servers) -> None:
     assert await ask_role(servers, tenure.port) == "master"
 
 
-async def test_only_a_client_with_the_name_can_wait_for_replicas(servers: Servers) -> None:
-    client = await connect(servers, (await servers.tenure()).port)
-    assert await client.pipeline("WAIT 2 1000", f"CLIENT SETNAME {CLIENT_NAME}", "WAIT 2 1000") == [REJECTED, OK, 2]
+async def test_client_can_wait_for_replicas_only_if_there_can_be_other_nodes(servers: Servers) -> None:
+    for tenure, reply in [(await servers.tenure(), REJECTED), (await servers.three_nodes(), 2)]:
+        client = await connect(servers, tenure.port)
+        assert await client.call("WAIT 2 1000") == reply
 
 
-async def test_each_node_is_a_master_for_clients_without_the_name(servers: Servers) -> None:
-    """HAProxy and StackExchange.Redis send the section in lower case, and Redisson and Predis in upper case."""
+async def test_each_node_is_a_master_for_other_clients(servers: Servers) -> None:
+    """HAProxy and StackExchange.Redis send the section in lower case, and Predis sends it once."""
     tenure = await servers.three_nodes()
     await find_master(servers, tenure)
     for port in tenure.ports.values():
-        client = await connect(servers, port)
         for name in ["", "billing"]:
+            client = await connect(servers, port)
             assert await client.call("CLIENT SETNAME", name) == OK
-            for info in await client.pipeline("INFO", "info replication", "INFO replication", "INFO REPLICATION"):
+            repeated = ["INFO", "info replication", "INFO replication"] * 2
+            for info in await client.pipeline("INFO REPLICATION", *repeated):
                 assert "\r\nrole:master\r\n" in info
             role, hello = await client.pipeline("ROLE", "HELLO")
             assert role[0] == hello[hello.index("role") + 1] == "master"
 
 
 @each_redisson
+@pytest.mark.parametrize("is_balanced", [all_libraries(False), True])
 async def test_redisson_without_the_name_locks_at_one_address_that_is_not_the_master(
-    servers: Servers, library: Library
+    servers: Servers, library: Library, is_balanced: bool
 ) -> None:
     tenure = await servers.three_nodes()
     master = await find_master(servers, tenure)
     ports = [port for node, port in tenure.ports.items() if node is not master]
+    network = Network()
 
-    async def balance(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        ports.reverse()
-        await relay.forward(ports[0], lambda: False, reader, writer)
+    async def forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        if is_balanced:
+            ports.reverse()
+        await network.forward(ports[0], reader, writer)
 
-    for port in [ports[0], await relay.listen(servers.cleanup, balance)]:
-        await lock_and_unlock(await start_replicated(servers, library, [port], name=""), tenure)
+    client = await start_replicated(servers, library, [await relay.listen(servers.cleanup, forward)], "")
+    while network.role_requests.total() < ROLE_REQUESTS:
+        await lock_and_unlock(client, tenure)
 
 
 class Network:
@@ -152,7 +168,7 @@ class Network:
 
 
 async def start_replicated(
-    servers: Servers, library: Library, ports: list[int], name: str = CLIENT_NAME, detects_silence: bool = False
+    servers: Servers, library: Library, ports: list[int], name: str, detects_silence: bool = False
 ) -> LibraryClient:
     program = replace(library, command=f"{JAVA} -Dreplicated={name} RedissonDriver")
     client = await LibraryClient.start(servers.cleanup, program, ports, detects_silence=detects_silence)
