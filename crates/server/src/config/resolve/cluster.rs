@@ -70,22 +70,23 @@ pub(super) fn resolve(
 
 /// Checks a server without peers and without a database, which serves alone. Returns a warning.
 ///
-/// If it is empty and has a node ID above 1, it was probably meant to join a cluster. Node 1 may begin alone.
+/// With a node ID above 1, it was probably meant to join a cluster. Node 1 may begin alone. A server that has data
+/// is never refused, because clients may depend on it.
 pub(super) fn check_single_node(
     flags: &Overrides,
     file: &file::ClusterSection,
     data: &Path,
 ) -> Result<Option<String>, ConfigError> {
-    let node = flags.node_id.or(file.node_id);
-    let Some(node) = node.filter(|node| *node > 1 && !tenure_log::has_log(data)) else {
+    let Some(node) = flags.node_id.or(file.node_id).filter(|node| *node > 1) else {
         return Ok(None);
     };
     let advice = format!(
-        "without --peers, the empty node {node} is a separate server, and grants locks that are held in its cluster: \
+        "without --peers, node {node} is a separate server, and grants locks that are held in its cluster: \
          set --peers 1=HOST:PORT,2=…, or remove --node-id"
     );
     let secret_file = file.peer_secret_file.as_ref().filter(|path| !path.as_os_str().is_empty());
-    if flags.peer_secret.is_some() || secret_file.is_some() {
+    let has_secret = flags.peer_secret.is_some() || secret_file.is_some();
+    if has_secret && !tenure_log::has_log(data) {
         return Err(value("peers", format!("is missing: {advice}")));
     }
     Ok(Some(advice))

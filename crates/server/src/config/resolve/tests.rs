@@ -312,5 +312,5 @@ fn empty_node_above_one_does_not_serve_alone_in_silence() {
         warnings(Overrides { node_id: Some(2), ..store("memory:") }, secret_in_file).is_empty()
     );
     std::fs::write(data.path().join("log.id"), "").unwrap();
-    assert!(warnings(node(2), secret_in_file).is_empty());
+    assert!(warnings(node(2), secret_in_file)[0].contains("separate server"));
 }
