@@ -138,14 +138,18 @@ pub(crate) async fn check_late_write<D: Database>(server: &D) {
     let (database, proxy) =
         (new_database_with_tables(server).await, Proxy::to(server.port()).await.unwrap());
     let store = open(server, proxy.port(), &database, SHORT_TIMEOUT).await;
+    let other = open(server, proxy.port(), &database, SHORT_TIMEOUT).await;
     let direct = open(server, server.port(), &database, "").await;
-    // Concurrently, so that two connections have prepared the statement.
-    let prepared =
-        futures::future::join(write_twice(&*store, "settled"), write_twice(&*store, "left"));
-    let ((settled, left), one, two) = (prepared.await, key("settled"), key("left"));
+    // Each of the late writes needs a connection that has prepared the statement.
+    let settled = write_twice(&*store, "settled").await;
+    let left = write_twice(&*other, "left").await;
+    let one = key("settled");
+    let two = key("left");
     proxy.hold_requests();
-    let write = |key, over| store.write_if(key, Some("late".into()), Expected::Revision(over));
-    let (first, second) = futures::future::join(write(&one, settled), write(&two, left)).await;
+    let (first, second) = tokio::join!(
+        store.write_if(&one, Some("late".into()), Expected::Revision(settled)),
+        other.write_if(&two, Some("late".into()), Expected::Revision(left)),
+    );
     assert!(matches!(first, Err(StoreError::Unknown(_))), "{first:?}");
     assert!(matches!(second, Err(StoreError::Unknown(_))), "{second:?}");
     // The read returns the old value, which proves nothing.
