@@ -95,7 +95,9 @@ async def test_replaced_master_does_not_call_clients_back_after_its_stall(server
     successor = await wait_for_only_master(servers, tenure)
     client.send("INFO REPLICATION")
     master.recover()
-    assert await client.receive() in (CLOSED, NOT_EXECUTED)
+    reply = await client.receive()
+    # The node may learn of its successor before it reads the request.
+    assert reply in (CLOSED, NOT_EXECUTED) or "\r\nrole:slave\r\n" in reply
     assert await wait_for_only_master(servers, tenure) is successor
 
 
