@@ -39,8 +39,10 @@ fn test_in_turns(root: &Path) -> Outcome {
     let changed = changed_clients(base.as_deref(), |commit| changed_since(root, commit).ok());
     println!("Clients that run all scenarios: {changed:?}");
     let turn = turn::current(root)?.to_string();
+    // As a separate argument, `python` would be a directory to pytest, which would load that suite's configuration.
+    let changed = Vec::from_iter(changed.iter().map(|client| format!("--changed={client}")));
     let mut options = vec!["-m", "not self_test", "--turn", &turn];
-    options.extend(changed.into_iter().flat_map(|client| ["--changed", client]));
+    options.extend(changed.iter().map(String::as_str));
     test_own_clients(root, &options)
 }
 
