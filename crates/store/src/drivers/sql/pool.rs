@@ -6,6 +6,7 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -101,6 +102,8 @@ struct Idle<T> {
     /// The most recently used connection is the last.
     connections: Mutex<Vec<(Instant, Open<T>)>>,
     added: Notify,
+    /// How often the connections were dropped after a failure.
+    clears: AtomicU64,
 }
 
 /// A connection from the pool, and the deadline of the request.
@@ -148,7 +151,11 @@ impl<C: Connect> Pool<C> {
             timeout,
             permits: Semaphore::new(connections_max),
             vacancies: Arc::new(Semaphore::new(connections_max)),
-            idle: Arc::new(Idle { connections: Mutex::default(), added: Notify::new() }),
+            idle: Arc::new(Idle {
+                connections: Mutex::default(),
+                added: Notify::new(),
+                clears: AtomicU64::new(0),
+            }),
         }
     }
 
@@ -218,19 +225,23 @@ impl<C: Connect> Pool<C> {
         }
     }
 
-    /// If the caller stops waiting, the new connection becomes an idle one.
+    /// If the caller stops waiting, the new connection becomes an idle one, unless a request has failed meanwhile: it may
+    /// then lead to a former primary.
     async fn open(&self) -> Result<Open<C::Connection>, ConnectError> {
         let vacancy = self.vacancies.clone().acquire_owned().await;
         let vacancy = vacancy.expect("the pool's semaphore is never closed");
         let connect = self.connect.clone();
         let idle = self.idle.clone();
         let timeout = self.timeout;
+        let clears = idle.clears.load(Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
         tokio::spawn(async move {
             let target = connect.target();
             let connected = connect_within(&*connect, timeout).await;
             let opened = connected.map(|connection| Open { connection, target, _vacancy: vacancy });
-            if let Err(Ok(unclaimed)) = sender.send(opened) {
+            if let Err(Ok(unclaimed)) = sender.send(opened)
+                && idle.clears.load(Ordering::Relaxed) == clears
+            {
                 idle.add(unclaimed);
             }
         });
@@ -251,6 +262,7 @@ impl<T> Idle<T> {
     }
 
     fn clear(&self) {
+        self.clears.fetch_add(1, Ordering::Relaxed);
         self.connections.lock().clear();
     }
 }
@@ -302,7 +314,7 @@ fn no_connection_within(timeout: Duration) -> ConnectError {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
 
     use futures::FutureExt;
     use futures::future::join_all;
@@ -361,6 +373,16 @@ mod tests {
         let pool = pool_with_one_idle(3).await;
         join_all((0..200).map(|_| request(&pool))).await;
         assert_eq!(pool.connect.0.load(Ordering::Relaxed), 3);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connection_that_was_begun_before_a_failure_is_not_kept() {
+        let pool = pool_with_one_idle(10).await;
+        tokio::join!(request(&pool), request(&pool));
+        let failed = pool.take().await.unwrap().finish::<()>(Ok(Err(sqlx::Error::WorkerCrashed)));
+        assert!(failed.is_err());
+        tokio::time::sleep(CONNECT_TIME).await;
+        assert_eq!(request(&pool).await, 2);
     }
 
     #[tokio::test(start_paused = true)]
