@@ -12,6 +12,7 @@ const SUITE: &str = "testing/conformance";
 
 /// Names the commit on which the change is based.
 pub(crate) const BASE_VARIABLE: &str = "XTASK_BASE";
+const DEFAULT_BASES: [&str; 3] = ["origin/main", "main", "HEAD~"];
 /// The files of each client, with its driver.
 const CLIENTS: [(&str, &[&str]); 5] = [
     ("python", &["python/src", "testing/conformance/drivers/python_driver.py"]),
@@ -36,7 +37,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
 
 fn test_in_turns(root: &Path) -> Outcome {
     let base = std::env::var(BASE_VARIABLE).ok().filter(|commit| !commit.is_empty());
-    let changed = changed_clients(base.as_deref(), |commit| changed_since(root, commit).ok());
+    let changed = clients_without_turns(base.as_deref(), |commit| changed_since(root, commit).ok());
     println!("Clients that run all scenarios: {changed:?}");
     let turn = turn::current(root)?.to_string();
     // As a separate argument, `python` would be a directory to pytest, which would load that suite's configuration.
@@ -46,23 +47,21 @@ fn test_in_turns(root: &Path) -> Outcome {
     test_own_clients(root, &options)
 }
 
-/// All clients if the change is unknown. A main branch that does not differ from the working tree may already contain
-/// the change, and so is no base.
-fn changed_clients(
+/// The changed clients, but none if all have changed, because that would take too long. A main branch that does not
+/// differ from the working tree already contains the change, and so is no base.
+fn clients_without_turns(
     base: Option<&str>,
     files_since: impl Fn(&str) -> Option<Vec<String>>,
 ) -> Vec<&'static str> {
     let files = match base {
         Some(commit) => files_since(commit),
-        None => {
-            ["origin/main", "main"].into_iter().filter_map(files_since).find(|it| !it.is_empty())
-        }
+        None => DEFAULT_BASES.into_iter().filter_map(files_since).find(|it| !it.is_empty()),
     };
-    let has_changed = |source: &&str| {
-        files.as_ref().is_none_or(|files| files.iter().any(|it| Path::new(it).starts_with(source)))
-    };
+    let has_changed =
+        |source: &&str| files.iter().flatten().any(|it| Path::new(it).starts_with(source));
     let changed = CLIENTS.into_iter().filter(|(_, sources)| sources.iter().any(has_changed));
-    changed.map(|(client, _)| client).collect()
+    let changed = Vec::from_iter(changed.map(|(client, _)| client));
+    if changed.len() < CLIENTS.len() { changed } else { Vec::new() }
 }
 
 fn test_own_clients(root: &Path, options: &[&str]) -> Outcome {
@@ -92,25 +91,28 @@ mod tests {
     use super::*;
 
     #[test]
-    fn client_counts_as_changed_unless_a_base_shows_that_it_is_not() {
-        let all = CLIENTS.map(|(client, _)| client);
+    fn changed_clients_take_no_turns_unless_all_have_changed() {
+        let four = "python/src/a crates/api/a clients/go/a clients/typescript/a";
+        let five = format!("{four} clients/java/a");
         let go = ("origin/main", "clients/go/lock.go README.md");
         let java = ("main", "clients/java/pom.xml");
         for (base, history, expected) in [
             (None, &[go, java][..], &["go"][..]),
             (None, &[java], &["java"]),
             (None, &[("main", "README.md")], &[]),
-            (None, &[("origin/main", ""), ("main", "")], &all),
-            (None, &[], &all),
+            (None, &[("origin/main", ""), ("main", ""), ("HEAD~", "clients/go/a")], &["go"]),
+            (None, &[("main", four)], &["python", "rust", "go", "typescript"]),
+            (None, &[("main", &five)], &[]),
+            (None, &[], &[]),
             (Some("main"), &[go, java], &["java"]),
             (Some("HEAD"), &[go, ("HEAD", "")], &[]),
-            (Some("0000000"), &[go], &all),
+            (Some("0000000"), &[go], &[]),
         ] {
             let files_since = |commit: &str| {
                 let (_, files) = history.iter().find(|(known, _)| *known == commit)?;
                 Some(files.split_whitespace().map(str::to_owned).collect())
             };
-            assert_eq!(changed_clients(base, files_since), expected, "{base:?} {history:?}");
+            assert_eq!(clients_without_turns(base, files_since), expected, "{base:?} {history:?}");
         }
         for source in CLIENTS.iter().flat_map(|(_, sources)| *sources) {
             assert!(crate::root().join(source).exists(), "{source}");
