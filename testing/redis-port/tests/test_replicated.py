@@ -147,6 +147,22 @@ async def test_redisson_without_the_name_locks_at_one_address_that_is_not_the_ma
         await lock_and_unlock(client, tenure)
 
 
+@each_redisson
+async def test_redisson_without_the_name_stays_at_one_node_if_its_list_lacks_the_master(
+    servers: Servers, library: Library
+) -> None:
+    tenure = await servers.three_nodes()
+    master = await find_master(servers, tenure)
+    network = Network()
+    others = [port for node, port in tenure.ports.items() if node is not master]
+    ports = [await relay.listen(servers.cleanup, partial(network.forward, port)) for port in others]
+    client = await start_replicated(servers, library, ports, "")
+    until = network.role_requests.total() + len(ports) * ROLE_REQUESTS
+    while network.role_requests.total() < until:
+        await lock_and_unlock(client, tenure)
+    assert len(network.lock_ports) == 1
+
+
 class Network:
     def __init__(self) -> None:
         self.role_requests: Counter[int] = Counter()
