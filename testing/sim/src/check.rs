@@ -359,8 +359,8 @@ impl Checker {
     }
 
     /// An engine confirmed that a request is cancelled.
-    pub(crate) fn given_up(&self, key: RequestKey) {
-        self.state.lock().requests.given_up(key);
+    pub(crate) fn given_up(&self, key: RequestKey, names: &[LockName]) {
+        self.state.lock().requests.given_up(key, names);
     }
 
     /// An engine returned a grant: it must not expire before `until`, in true time.

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_core::{Action, SessionId};
+use tenure_core::{Action, LockName, SessionId};
 
 use super::violation::{Finding, violated};
 use crate::engine::record::{ChangeRecord, LockRecord};
@@ -38,13 +38,9 @@ struct Request {
     earlier_ends: Option<Ends>,
 }
 
-/// Counts the ends of requests, which push earlier ones out of a record's memory.
+/// How many requests have ended at each lock. They push earlier ones out of the memory of its record.
 #[derive(Clone, Debug, Default)]
-struct Ends {
-    by_lock: BTreeMap<String, usize>,
-    /// A record also remembers a cancellation whose request it has never seen. Each counts for all locks.
-    cancellations: usize,
-}
+struct Ends(BTreeMap<String, usize>);
 
 /// All requests.
 #[derive(Debug, Default)]
@@ -79,8 +75,11 @@ impl Requests {
         request.check(owner)
     }
 
-    pub(super) fn given_up(&mut self, key: RequestKey) {
-        self.ends.cancellations += usize::from(!self.given_up.contains_key(&key));
+    pub(super) fn given_up(&mut self, key: RequestKey, names: &[LockName]) {
+        // A record also remembers a cancellation whose request it has never seen.
+        if !self.given_up.contains_key(&key) {
+            names.iter().for_each(|name| self.ends.add(name.as_str(), 1));
+        }
         if let Some(owner) = self.owners.get(&key) {
             self.by_owner.entry(owner.clone()).or_default().give_up(&self.ends);
         }
@@ -115,7 +114,7 @@ impl Requests {
         let changed = after.changes.iter().filter_map(|change| change.owner.as_ref());
         let mut ended = BTreeSet::from_iter(changed.map(|owner| owner.as_str().to_owned()));
         ended.extend(old.iter().cloned());
-        *self.ends.by_lock.entry(name.to_owned()).or_default() += ended.difference(&new).count();
+        self.ends.add(name, ended.difference(&new).count());
         for owner in old.difference(&new) {
             self.by_owner.entry(owner.clone()).or_default().there.remove(name);
         }
@@ -163,8 +162,12 @@ impl Requests {
 }
 
 impl Ends {
+    fn add(&mut self, name: &str, count: usize) {
+        *self.0.entry(name.to_owned()).or_default() += count;
+    }
+
     fn at(&self, name: &str) -> usize {
-        self.by_lock.get(name).unwrap_or(&0) + self.cancellations
+        self.0.get(name).copied().unwrap_or(0)
     }
 }
 
@@ -207,10 +210,15 @@ mod tests {
     }
 
     #[test]
-    fn late_request_may_be_executed_only_after_enough_others_have_ended() {
-        for (cancellations, waits, is_allowed) in [(8, 7, false), (8, 8, true)] {
+    fn late_request_may_be_executed_only_after_enough_others_have_ended_at_its_lock() {
+        for (lock, cancellations, waits, is_allowed) in
+            [("a", 8, 7, false), ("a", 8, 8, true), ("b", 40, 15, false)]
+        {
             let mut requests = Requests::default();
-            (0..=cancellations).for_each(|id| requests.given_up(key(id)));
+            requests.given_up(key(0), &["a".parse().unwrap()]);
+            for id in 1..=cancellations {
+                requests.given_up(key(id), &[lock.parse().unwrap()]);
+            }
             for id in 0..waits {
                 requests.committed("a", &with_waiter(100 + id), &LockRecord::default()).unwrap();
             }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_core::job::{RunKind, StartAnswer};
 use tenure_core::{
-    Answer, Command, FormatVersion, Granted, GrantedLock, Life, Note, Refusal, RequestName,
+    Answer, Cancel, Command, FormatVersion, Granted, GrantedLock, Life, Note, Refusal, RequestName,
     SessionEnd, SessionId, SubmitError,
 };
 use tenure_service::{CountedEvent, Host, LostWriteKind};
@@ -34,18 +34,18 @@ pub(super) struct RequestHost {
 /// count as confirmed when all its commands have succeeded.
 #[derive(Default)]
 struct Cancellations {
-    keys: Vec<RequestKey>,
+    commands: Vec<Cancel>,
     unanswered_commands: usize,
 }
 
 impl Cancellations {
     /// Returns those that the answer confirms.
-    fn answer(&mut self, answer: Result<&Answer, &SubmitError>) -> Vec<RequestKey> {
+    fn answer(&mut self, answer: Result<&Answer, &SubmitError>) -> Vec<Cancel> {
         self.unanswered_commands -= 1;
         if !matches!(answer, Ok(Answer::Released(_))) {
-            self.keys.clear();
+            self.commands.clear();
         }
-        if self.unanswered_commands == 0 { std::mem::take(&mut self.keys) } else { Vec::new() }
+        if self.unanswered_commands == 0 { std::mem::take(&mut self.commands) } else { Vec::new() }
     }
 }
 
@@ -108,9 +108,7 @@ impl Host for RequestHost {
             }
             Command::KeepAlive { session } => Subject::KeepAlive(session.id),
             Command::Cancel(cancel) => {
-                let session = cancel.session.map(|session| session.id);
-                let key = RequestKey { session, id: cancel.request.as_str().to_owned() };
-                self.cancellations.lock().keys.push(key);
+                self.cancellations.lock().commands.push(Cancel::clone(cancel));
                 Subject::Other
             }
             _ => checker.table_command_submitted(command).map_or(Subject::Other, Subject::Table),
@@ -121,9 +119,11 @@ impl Host for RequestHost {
     fn answered(&self, answer: Result<&Answer, &SubmitError>) {
         self.log(|| format!("answers {answer:?}"));
         let checker = &self.deployment.checker;
-        for key in self.cancellations.lock().answer(answer) {
+        for cancel in self.cancellations.lock().answer(answer) {
             self.deployment.world.count("cancels");
-            checker.given_up(key);
+            let session = cancel.session.map(|session| session.id);
+            let key = RequestKey { session, id: cancel.request.as_str().to_owned() };
+            checker.given_up(key, &cancel.names);
         }
         let subject = self.subject.lock().clone();
         if let Subject::Acquire { owner, .. } = &subject
