@@ -32,14 +32,13 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
             servers::install_named(&["postgres"])?;
             (&[], &[])
         }
-        Some("--cycles" | "--restarts") => (&[], &[]),
+        Some("--cycles") => (&[], &[]),
         Some("--costs") => return measure_costs(root, arguments),
         Some("--counts") => {
             count_allocations(root)?;
             (&[], &[Tool::Program("perf", "linux-perf")])
         }
-        Some("--idle" | "--names" | "--pool") => (&["postgres"], &[]),
-        Some("--teams") => (&["postgres", "mysql"], &[]),
+        Some("--idle" | "--names") => (&["postgres"], &[]),
         Some(other) => return Err(format!("unknown benchmark `{other}`")),
     };
     tools::provide(tools)?;

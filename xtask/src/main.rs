@@ -94,8 +94,6 @@ usage: cargo xtask COMMAND
                             count the statements and bytes of locks in PostgreSQL, MariaDB, Redis and etcd; see `--help`
   bench --counts            count the server's allocations and system calls for a cycle; the system calls need root
   bench --names [--quick]   measure the memory of names that are used once
-  bench --pool [--quick]    compare how fast a member of a pool and a plain lock reach the next of 100 waiters
-  bench --restarts          measure changes of the leader, and starts with a long log
   bench --idle [--quick]    compare a cycle alone and beside 5,000 idle holders, on the built-in storage and over PostgreSQL
   soak [--short] [--setup NAME] [--names N] [--program PATH] ...
                             let shared servers grow old, check that holders keep their locks, and draw curves; see `--help`

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Parser;
 use tenure_versus::versus::{self, Match};
-use tenure_versus::{clients, costs, cycles, idle, page, pool, restarts, teams, used_names};
+use tenure_versus::{clients, costs, cycles, idle, page, used_names};
 
 const USAGE: &str = "usage: tenure-versus PROGRAM [URL...] [--write | BENCHMARK] [--quick]";
 /// Servers that are compared write below this folder; it is on the disk of the working tree.
@@ -86,11 +86,6 @@ fn measure(program: &str, arguments: Arguments) -> Result<(), Box<dyn Error>> {
             println!("{}", idle::run(&plan, &arguments.urls, holders)?);
         }
         Some("--names") => println!("{}", used_names::run(&plan, &arguments.urls)?),
-        Some("--pool") => println!("{}", pool::run(&plan, &arguments.urls)?),
-        Some("--teams") => println!("{}", teams::run(&plan, &arguments.urls)?),
-        Some("--restarts") => {
-            println!("{}", restarts::run(&plan, if arguments.is_quick { 6 } else { 60 })?)
-        }
         Some(other) => return Err(format!("{other}: {USAGE}").into()),
     }
     Ok(())

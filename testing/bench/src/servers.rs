@@ -45,16 +45,7 @@ pub(crate) async fn start_with_defaults(
     program: &Path,
     url: Option<&str>,
 ) -> Result<(OwnServer, Tenure), BenchError> {
-    start_with_config(program, url, "").await
-}
-
-/// Like [`start_with_defaults`], with this text as its configuration file.
-pub(crate) async fn start_with_config(
-    program: &Path,
-    url: Option<&str>,
-    config: &str,
-) -> Result<(OwnServer, Tenure), BenchError> {
-    let mut own = OwnServer::new(program, config)?;
+    let mut own = OwnServer::new(program, "")?;
     own.store = url.map(str::to_owned);
     own.start()?;
     let tenure = Tenure::find(&own.options())?;

@@ -93,7 +93,7 @@ async fn named_leader(server: &Server) -> Result<Option<usize>, BenchError> {
 }
 
 /// A client that knows all nodes and takes one lock after the other.
-pub(crate) struct Seeker<'a> {
+struct Seeker<'a> {
     servers: &'a [Server],
     place: usize,
     connection: Option<Connection>,
@@ -102,13 +102,13 @@ pub(crate) struct Seeker<'a> {
 }
 
 impl<'a> Seeker<'a> {
-    pub(crate) fn new(servers: &'a [Server], kill: usize) -> Self {
+    fn new(servers: &'a [Server], kill: usize) -> Self {
         Seeker { servers, place: kill % servers.len(), connection: None, asked: 0, kill }
     }
 
     /// Tries until it gets a lock, and goes to the next node whenever one returns an error, disconnects or does not
     /// respond.
-    pub(crate) async fn next_lock(&mut self) -> Result<(), BenchError> {
+    async fn next_lock(&mut self) -> Result<(), BenchError> {
         let began = Instant::now();
         loop {
             let refused = match timeout(ANSWER_MAX, self.ask()).await {
