@@ -300,9 +300,38 @@ impl JobGrant {
             // A client that has found no jobs at a server reports a run that has not begun as stopped. The history of a lock
             // shows a lost one in the same way.
             JobOutcome::Stopped => self.is_broken || self.kind.is_none(),
-            // If such a client never got its grant, the end of its session is a release like any other.
-            JobOutcome::Finished => self.kind.is_none() && run.is_none(),
+            // If such a client never got its grant, or its report never arrived, the end of its session is a plain release.
+            JobOutcome::Finished => {
+                self.kind.is_none() && run.is_none_or(|it| it.reported.is_some())
+            }
             _ => false,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stopped_run_may_be_listed_as_finished_only_if_a_server_without_jobs_missed_the_report() {
+        let request = JobRequest {
+            job: "a",
+            has_calendar: false,
+            retries: 0,
+            is_rerun: false,
+            is_scheduler: false,
+            sent_at: 0,
+        };
+        for (kind, reported, confirmed_at, is_allowed) in [
+            (None, Some(JobOutcome::Stopped), None, true),
+            (None, Some(JobOutcome::Stopped), Some(1), false),
+            (None, None, None, false),
+            (Some(RunKind::Scheduled), Some(JobOutcome::Stopped), None, false),
+        ] {
+            let run = Some(Run { request, began_at: 0, reported, confirmed_at });
+            let grant = JobGrant { kind, run, ..JobGrant::default() };
+            assert_eq!(grant.may_have(JobOutcome::Finished, 2), is_allowed, "{grant:?}");
         }
     }
 }
