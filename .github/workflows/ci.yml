@@ -9,8 +9,7 @@ permissions:
   contents: read
 
 concurrency:
-  # A push cancels no earlier one, because its run counts only its own commits as the change.
-  group: ${{ github.workflow }}-${{ github.event.pull_request.number || github.sha }}
+  group: ${{ github.workflow }}-${{ github.ref }}
   cancel-in-progress: true
 
 jobs:
@@ -44,9 +43,10 @@ jobs:
             ~/go/pkg/mod
           key: packages-${{ hashFiles('clients/**/go.sum', 'clients/**/package-lock.json', 'clients/**/pom.xml', '.ci/constraints.txt') }}
           restore-keys: packages-
-      - run: .ci/run
+      # A push to main has no base, and runs everything.
+      - run: .ci/run ${BASE:+--since "$BASE"}
         env:
-          XTASK_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
+          BASE: ${{ github.event.pull_request.base.sha }}
       - if: failure()
         uses: actions/upload-artifact@v6
         with:

@@ -21,7 +21,7 @@ jobs:
           - ci --all conformance redis-port python
           - ci --all compatibility
           - ci --all soak
-          - ci --all openstack newest packages rustdoc demo
+          - ci --all openstack newest packages rustdoc small
           - torture --histories 100 --seed "${GITHUB_RUN_NUMBER}000"
           - deny
     container:
@@ -29,7 +29,6 @@ jobs:
       # As in ci.yml and release.yml. The faults need namespaces and loop devices.
       options: --init --privileged --tmpfs /dev/shm:exec,size=8g --volume /var/lib/containers --volume /tmp
     env:
-      CARGO_INCREMENTAL: 0
       # New seeds also in a week without commits.
       TENURE_TURN: ${{ github.run_number }}
     steps:

@@ -1,11 +1,12 @@
 //! Checks the clients for Go, TypeScript and Java. Each has a script `check`.
 
+use std::fs::File;
 use std::path::Path;
-use std::process::Command;
 
-use crate::step::{program_path, run_command};
+use crate::pytest::run_tests;
+use crate::step::{program_path, run_command, shell};
 use crate::tools::{self, GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCHECK, Tool};
-use crate::{Outcome, rust_tests};
+use crate::{Outcome, once, rust_tests};
 
 pub(crate) const TOOLS: &[Tool] =
     &[GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, OPENSSL, SHELLCHECK, SQLITE];
@@ -13,17 +14,7 @@ pub(crate) const TOOLS: &[Tool] =
 const SQLITE: Tool = Tool::Library("libsqlite3-dev");
 const LANGUAGES: [&str; 3] = ["go", "typescript", "java"];
 
-/// The command that builds each client's driver for the conformance suite, in its directory.
-const BUILDS: [(&str, &str); 3] = [
-    ("go", "go build -buildvcs=false -o build/driver ./internal/driver"),
-    ("typescript", "node build.js"),
-    (
-        "java",
-        "javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 -d target/driver src/main/java/tenure/*.java src/driver/java/*.java",
-    ),
-];
-
-/// Checks format, linter, types, tests and installation of these clients, or of all.
+/// Checks types, tests and installation of these clients, or of all.
 ///
 /// # Errors
 /// If a language is unknown or a command fails.
@@ -37,22 +28,28 @@ pub(crate) fn run(root: &Path, languages: &[&str]) -> Outcome {
     languages.iter().try_for_each(|language| check(root, language))
 }
 
-/// Builds the drivers in a checkout of this or an earlier version.
-pub(crate) fn build_drivers(root: &Path) -> Outcome {
-    BUILDS.iter().try_for_each(|(language, script)| {
-        let mut shell = Command::new("sh");
-        shell.args(["-c", script]).current_dir(root.join("clients").join(language));
-        run_command(shell)
-    })
+/// Builds a client's driver for the conformance suite, in a checkout of this or an earlier version.
+pub(crate) fn build_driver(root: &Path, client: &str) -> Outcome {
+    let script = match client {
+        "go" => "go build -buildvcs=false -o build/driver ./internal/driver",
+        "typescript" => "node build.js",
+        "java" => {
+            "javac -J-XX:TieredStopAtLevel=1 -encoding UTF-8 -d target/driver src/main/java/tenure/*.java src/driver/java/*.java"
+        }
+        _ => return Ok(()),
+    };
+    tools::provide(TOOLS)?;
+    run_command(shell(&root.join("clients").join(client), script))
+}
+
+/// The script `check` replaces the client's driver, so it must not run beside the conformance suite.
+pub(crate) fn lock_directory(client: &str) -> Result<File, String> {
+    once::lock(&program_path("clients", client))
 }
 
 fn check(root: &Path, language: &str) -> Outcome {
+    let _lock = lock_directory(language)?;
     let directory = root.join("clients").join(language);
-    let mut shellcheck = Command::new("shellcheck");
-    shellcheck.args(["bench", "check", "driver"]).current_dir(&directory);
-    let mut check = Command::new(directory.join("check"));
-    check.env("TENURE_BIN", program_path("debug", "tenure"));
-    run_command(shellcheck)
-        .and_then(|()| run_command(check))
+    run_tests(shell(&directory, "shellcheck bench check driver && ./check"))
         .map_err(|why| format!("{language}: {why}"))
 }

@@ -10,12 +10,12 @@ mod rust_workspace;
 use std::path::Path;
 
 use crate::pytest::Pytest;
-use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool};
-use crate::{Outcome, rust_tests, soak, torture};
+use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, Tool};
+use crate::{Outcome, python, rust_tests, soak, torture};
 use baseline::{Baseline, EARLY_BUILD, FORMAT_8_RELEASE, FORMAT_9_RELEASE, RELEASE, SUITE};
 
 pub(crate) const TOOLS: &[Tool] =
-    &[Tool::Program("git", "git"), GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool::PythonVenv];
+    &[Tool::Program("git", "git"), Tool::Database("postgres"), GO, JDK, MAVEN, NODE, NPM, OPENSSL];
 
 /// How much of a part runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -28,8 +28,6 @@ enum Extent {
 struct Part {
     name: &'static str,
     check: fn(&Baseline, Extent) -> Outcome,
-    /// Whether it runs without `--all`.
-    is_quick: bool,
     /// The commits that it checks with `--all`.
     baselines: &'static [&'static str],
 }
@@ -37,22 +35,20 @@ struct Part {
 const RECENT: &[&str] = &[RELEASE, FORMAT_9_RELEASE, FORMAT_8_RELEASE];
 const ALL: &[&str] = &[RELEASE, FORMAT_9_RELEASE, FORMAT_8_RELEASE, EARLY_BUILD];
 
-const PARTS: &[Part] = &[
-    Part { name: "drivers", check: drivers::test, is_quick: true, baselines: RECENT },
-    Part { name: "rust", check: rust_workspace::test, is_quick: true, baselines: RECENT },
-    Part { name: "python", check: libraries::test_python, is_quick: true, baselines: ALL },
-    Part { name: "java", check: libraries::test_java, is_quick: true, baselines: RECENT },
-    Part { name: "go", check: libraries::test_go, is_quick: true, baselines: RECENT },
-    Part {
-        name: "typescript",
-        check: libraries::test_typescript,
-        is_quick: true,
-        baselines: RECENT,
-    },
-    Part { name: "rust-api", check: rust_api::check, is_quick: false, baselines: ALL },
-    Part { name: "programs", check: test_programs, is_quick: false, baselines: ALL },
-    Part { name: "faults", check: inject_faults, is_quick: false, baselines: ALL },
-    Part { name: "upgrade", check: upgrade, is_quick: false, baselines: RECENT },
+const QUICK_PARTS: &[Part] = &[
+    Part { name: "drivers", check: drivers::test, baselines: RECENT },
+    Part { name: "rust", check: rust_workspace::test, baselines: RECENT },
+    Part { name: "python", check: libraries::test_python, baselines: ALL },
+    Part { name: "java", check: libraries::test_java, baselines: RECENT },
+    Part { name: "go", check: libraries::test_go, baselines: RECENT },
+    Part { name: "typescript", check: libraries::test_typescript, baselines: RECENT },
+];
+/// These need their name, or `--all`.
+const SLOW_PARTS: &[Part] = &[
+    Part { name: "rust-api", check: rust_api::check, baselines: ALL },
+    Part { name: "programs", check: test_programs, baselines: ALL },
+    Part { name: "faults", check: inject_faults, baselines: ALL },
+    Part { name: "upgrade", check: upgrade, baselines: RECENT },
 ];
 
 /// Runs the named parts, or all of an extent, also after one has failed. `build` only makes what the quick parts need.
@@ -62,7 +58,7 @@ const PARTS: &[Part] = &[
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let extent = if arguments.contains(&"--all") { Extent::All } else { Extent::Quick };
     let names: Vec<&str> = arguments.iter().copied().filter(|it| *it != "--all").collect();
-    let known: Vec<&str> = PARTS.iter().map(|part| part.name).collect();
+    let known: Vec<&str> = QUICK_PARTS.iter().chain(SLOW_PARTS).map(|part| part.name).collect();
     if arguments != ["build"] && !names.iter().all(|name| known.contains(name)) {
         let parts = known.join(" | ");
         return Err(format!("usage: cargo xtask compatibility build | [--all] [{parts}]..."));
@@ -75,20 +71,25 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
 
 /// Compiles the drivers and the Rust tests. `ci` does this early, with a low priority.
 fn build(release: &Baseline) -> Outcome {
-    rust_workspace::build(release, Extent::Quick)?;
+    if libraries::has_own_tests(release, "rust")? {
+        rust_workspace::build_tests(release, Extent::Quick)?;
+    }
+    rust_workspace::build_driver(release)?;
     drivers::build(release).map(drop)
 }
 
 fn run_parts(root: &Path, names: &[&str], extent: Extent) -> Outcome {
     let mut failures = Vec::new();
-    let is_chosen = |part: &&Part| match names {
-        [] => part.is_quick || extent == Extent::All,
-        names => names.contains(&part.name),
-    };
-    for part in PARTS.iter().filter(is_chosen) {
+    let slow = if names.is_empty() && extent == Extent::Quick { &[] } else { SLOW_PARTS };
+    let is_chosen = |part: &&Part| names.is_empty() || names.contains(&part.name);
+    for part in QUICK_PARTS.iter().chain(slow).filter(is_chosen) {
         for commit in if extent == Extent::All { part.baselines } else { &[RELEASE] } {
             let baseline = Baseline::find(root, commit)?;
             let title = format!("compatibility {} with {}", part.name, baseline.name());
+            if extent == Extent::Quick && !libraries::has_own_tests(&baseline, part.name)? {
+                println!("{title}: not run, because the present tests contain the old ones");
+                continue;
+            }
             println!("{title}");
             failures
                 .extend((part.check)(&baseline, extent).err().map(|why| format!("{title}: {why}")));
@@ -99,7 +100,6 @@ fn run_parts(root: &Path, names: &[&str], extent: Extent) -> Outcome {
 
 /// Compares the output of both programs, and lets each open the data of the other.
 fn test_programs(baseline: &Baseline, _: Extent) -> Outcome {
-    tools::provide(&[Tool::Database("postgres")])?;
     let old = format!("--old-program={}", baseline.build_program()?.display());
     install_suite(baseline)?.test("tests", &[&old])
 }
@@ -109,16 +109,16 @@ fn inject_faults(baseline: &Baseline, _: Extent) -> Outcome {
 }
 
 fn upgrade(baseline: &Baseline, _: Extent) -> Outcome {
-    tools::provide(&[Tool::Database("postgres")])?;
     soak::upgrade_from(&baseline.repository, &baseline.build_program()?)
 }
 
 /// Installs the Python tools of the suite, and tests its own code. Once, because several parts use them at the same time.
 fn install_suite(baseline: &Baseline) -> Result<Pytest, String> {
     let root = &baseline.repository;
+    let suite = python::suite(root, SUITE)?;
     Baseline::find(root, RELEASE)?.make_once("suite", &baseline.suite_digest()?, |_| {
-        let suite = Pytest::install(root, SUITE)?;
+        suite.check_types()?;
         suite.test("public_tests/tests.py", &[])
     })?;
-    Ok(Pytest::at(root, SUITE))
+    Ok(suite)
 }

@@ -1,17 +1,17 @@
 //! Checks the dashboard in a real browser.
 
 use std::path::Path;
-use std::process::Command;
 
-use crate::step::{program_path, run_command};
+use crate::pytest::run_tests;
+use crate::step::shell;
 use crate::tools::{self, NODE, NPM, Tool};
 use crate::{Outcome, rust_tests};
 
 pub(crate) const TOOLS: &[Tool] =
     &[NODE, NPM, Tool::Program("chromium", "chromium"), Tool::Library("fonts-liberation")];
-const DIRECTORY: &str = "crates/server/dashboard";
+pub(crate) const DIRECTORY: &str = "crates/server/dashboard";
 
-/// Builds the program, because it contains the page. Then checks format, linter, types and tests, or takes screenshots.
+/// Builds the program, because it contains the page. Then checks types and tests, or takes screenshots.
 ///
 /// # Errors
 /// If an argument is unknown or a command fails.
@@ -23,12 +23,6 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     };
     tools::provide(TOOLS)?;
     rust_tests::build_program(root)?;
-    let npm = |arguments: &[&str]| {
-        let mut command = Command::new("npm");
-        command.args(arguments).current_dir(root.join(DIRECTORY));
-        command.env("TENURE_BIN", program_path("debug", "tenure"));
-        run_command(command)
-    };
-    npm(&["ci", "--ignore-scripts", "--no-audit", "--no-fund"])?;
-    npm(&["run", script])
+    let script = format!("npm ci --ignore-scripts --no-audit --no-fund && npm run {script}");
+    run_tests(shell(&root.join(DIRECTORY), &script))
 }

@@ -4,22 +4,18 @@
 //! the server is ready, and runs the examples.
 
 use std::ffi::OsStr;
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener};
 use std::os::unix::process::{CommandExt, parent_id};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use crate::Outcome;
-use crate::step::{cargo, program_path, run_command};
+use crate::step::{program_path, run_command};
+use crate::{Outcome, rust_tests};
 
-/// Without databases and optimisation, to build quickly. The profile has its own directory, so that this build does not
-/// replace the released program.
-const BUILD: [&str; 7] =
-    ["build", "--locked", "--profile", PROFILE, "--package", "tenure-cli", "--no-default-features"];
-const PROFILE: &str = "demo";
+/// In the target directory. The program is copied there, because the builds of the tests replace it.
+const DIRECTORY: &str = "demo";
 /// Also the address to which `tenure` connects by default.
 const LISTEN: &str = "127.0.0.1:7420";
 /// Time limit for the start of the server, which logs the reason if it is not ready.
@@ -27,8 +23,6 @@ const READY_MAX: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The server prints its greeting just after it is ready, to the same terminal.
 const GREETING_DELAY: Duration = Duration::from_millis(300);
-/// Time limit for each connect and each read of a readiness check.
-const PROBE_MAX: Duration = Duration::from_secs(2);
 
 /// Commands for a new user.
 const EXAMPLES: [&str; 5] = [
@@ -52,11 +46,11 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
 }
 
 fn serve(root: &Path, listen: &str) -> Outcome {
-    let address = parse_address(listen)?;
+    let address = listen.parse().map_err(|_| format!("{listen} is not ADDRESS:PORT"))?;
     // The examples would use another server that listens there. Checked before the build, too, which takes minutes.
     check_free(address)?;
     println!("Building Tenure without databases. The first build takes some minutes.");
-    run_command(cargo(root, &BUILD))?;
+    let program = build(root)?;
     check_free(address)?;
     let own_path = std::env::current_exe()
         .map_err(|error| format!("cannot find the path of this program: {error}"))?;
@@ -64,20 +58,26 @@ fn serve(root: &Path, listen: &str) -> Outcome {
         .args(["demo", "--show", listen])
         .spawn()
         .map_err(|error| format!("cannot start a second process: {error}"))?;
-    let program = program_path(PROFILE, "tenure");
     let mut server = without_settings(&program);
     let error = server.args(["serve", "--listen", listen]).current_dir(root).exec();
     Err(format!("{}: {error}", program.display()))
 }
 
+/// Builds the program of `cargo xtask test`, which then has only the tests left to compile.
+fn build(root: &Path) -> Result<PathBuf, String> {
+    // With an example, cargo enables the features that the tests need.
+    run_command(rust_tests::quick_build(root, &["--bin=tenure", "--example=update_port"]))?;
+    let program = program_path(DIRECTORY, "tenure");
+    // Unlike `cp`, it can replace a program that is running.
+    let mut install = Command::new("install");
+    install.arg("-D").arg(program_path("debug", "tenure")).arg(&program);
+    run_command(install).map(|()| program)
+}
+
 /// A command without the user's `TENURE_…` variables, which could name another key, database or data directory.
 fn without_settings(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
-    for (name, _) in std::env::vars_os() {
-        if name.to_string_lossy().starts_with("TENURE_") {
-            command.env_remove(name);
-        }
-    }
+    tenure_test_databases::tenure::remove_settings(&mut command);
     command
 }
 
@@ -88,10 +88,10 @@ fn check_free(address: SocketAddr) -> Outcome {
 }
 
 fn run_examples(root: &Path, listen: &str) -> Outcome {
-    wait_until_ready(parse_address(listen)?)?;
+    wait_until_ready(listen)?;
     sleep(GREETING_DELAY);
     let path = std::env::var("PATH").unwrap_or_default();
-    let program = program_path(PROFILE, "tenure");
+    let program = program_path(DIRECTORY, "tenure");
     let directory = program.parent().unwrap_or(root);
     let mut shell = without_settings("sh");
     shell
@@ -111,34 +111,23 @@ fn run_examples(root: &Path, listen: &str) -> Outcome {
     Ok(())
 }
 
-/// Polls `/readyz`.
+/// Polls with `tenure health`.
 ///
 /// # Errors
 /// If the server stops, or is not ready in time.
-fn wait_until_ready(address: SocketAddr) -> Outcome {
+fn wait_until_ready(listen: &str) -> Outcome {
+    let mut health = without_settings(program_path(DIRECTORY, "tenure"));
+    health.args(["health", "--url", &format!("http://{listen}")]);
     let server = parent_id();
     let started = Instant::now();
     while started.elapsed() < READY_MAX {
         if parent_id() != server {
             return Err("the server has stopped".to_owned());
         }
-        if is_ready(address).unwrap_or(false) {
+        if health.output().is_ok_and(|output| output.status.success()) {
             return Ok(());
         }
         sleep(POLL_INTERVAL);
     }
     Err(format!("the server is not ready after {} s", READY_MAX.as_secs()))
-}
-
-fn is_ready(address: SocketAddr) -> std::io::Result<bool> {
-    let mut stream = TcpStream::connect_timeout(&address, PROBE_MAX)?;
-    stream.set_read_timeout(Some(PROBE_MAX))?;
-    write!(stream, "GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
-    let mut status = [0; 12];
-    stream.read_exact(&mut status)?;
-    Ok(status == *b"HTTP/1.1 200")
-}
-
-fn parse_address(listen: &str) -> Result<SocketAddr, String> {
-    listen.parse().map_err(|_| format!("{listen} is not ADDRESS:PORT"))
 }

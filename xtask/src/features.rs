@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::step::{cargo, program_path, run_command};
+use crate::step::{cargo, cargo_with_clippy, program_path, run_command};
 use crate::tools::{self, Tool};
 use crate::{Outcome, lint, rust_tests};
 
@@ -11,7 +11,7 @@ use crate::{Outcome, lint, rust_tests};
 pub(crate) const TOOLS: &[Tool] =
     &[Tool::Library("libssl-dev"), Tool::Program("pkg-config", "pkg-config")];
 
-const MANIFEST: &str = "--manifest-path=testing/features/Cargo.toml";
+pub(crate) const MANIFEST: &str = "--manifest-path=testing/features/Cargo.toml";
 
 pub(crate) fn run(root: &Path) -> Outcome {
     rust_tests::build_program(root)?;
@@ -22,19 +22,16 @@ pub(crate) fn run(root: &Path) -> Outcome {
     run_command(checks)
 }
 
-/// Also checks the format, and runs clippy.
+/// Also runs clippy.
 pub(crate) fn build(root: &Path) -> Outcome {
     tools::provide(TOOLS)?;
     lint::install_components(root)?;
-    run_command(cargo(root, &["fmt", "--check", MANIFEST]))?;
     run_command(cargo(root, &["fetch", "--locked", MANIFEST])).map_err(|error| {
         format!("{error}\nIf a library's dependencies have changed, run: cargo update --workspace {MANIFEST}")
     })?;
     // In the workspace's target directory, many dependencies are already built.
-    let mut build = cargo(root, &["build", "--locked", MANIFEST, "--target-dir"]);
-    build.arg(program_path("debug", "").parent().expect("it is in the target directory"));
-    // `cargo clippy` would go through all dependencies a second time.
-    build.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    let mut build = cargo_with_clippy(root, &["build", "--locked", MANIFEST, "--target-dir"]);
+    build.arg(program_path("", ""));
     run_command(build)
 }
 

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
-use crate::jobs::{Queue, Runner};
+use crate::jobs::Runner;
 use crate::rust_tests::{self, processors};
 use crate::{Outcome, scratch, tools};
 
@@ -35,7 +35,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     }
     let runner = Runner::new("flakes", jobs.len())?;
     let at_once = processors() * PROGRAMS_PER_PROCESSOR;
-    beside_busy_loops(processors(), || runner.run(Queue { jobs, at_once }, |_, _| ()));
+    beside_busy_loops(processors(), || runner.run(jobs, at_once, |_, _| ()));
     runner.finish()?;
     println!("All {runs} runs passed beside {} busy loops.", processors());
     Ok(())

@@ -14,9 +14,9 @@ use rustix::process::{Pid, WaitId, WaitIdOptions, getpid, waitid};
 use tempfile::TempDir;
 
 use crate::Outcome;
-use crate::step::{at, cargo, program_path};
+use crate::step::{at, program_path};
 
-/// Tells a command of this program that its caller has built everything. Cargo would wait for the job that runs clippy.
+/// Tells a command of this program that its caller has built everything. Cargo would wait for the builds in the background.
 pub(crate) const IS_BUILT: &str = "XTASK_IS_BUILT";
 
 /// Lines at the end of a failed job's log that are printed.
@@ -35,14 +35,7 @@ pub(crate) struct Job {
     pub(crate) time_limit: Duration,
 }
 
-/// Jobs that run in their order.
-pub(crate) struct Queue {
-    pub(crate) jobs: Vec<Job>,
-    /// How many run at the same time.
-    pub(crate) at_once: usize,
-}
-
-/// Runs queues, also from several threads, and prints a line for each job that ends.
+/// Runs jobs, also from several threads, and prints a line for each job that ends.
 pub(crate) struct Runner {
     logs: PathBuf,
     total: usize,
@@ -60,11 +53,6 @@ impl Job {
         let mut command = Command::new(program_path("debug", "xtask"));
         command.args(arguments.split(' ')).env(IS_BUILT, "1");
         Job::new(arguments, command)
-    }
-
-    /// A command of cargo, whose arguments are separated by spaces.
-    pub(crate) fn cargo(root: &Path, name: &str, arguments: &str) -> Self {
-        Job::new(name, cargo(root, &Vec::from_iter(arguments.split(' '))))
     }
 
     /// The same job, with its temporary files in this directory.
@@ -95,12 +83,12 @@ impl Runner {
         Ok(Runner { logs, total, ended: Mutex::default() })
     }
 
-    /// Runs all jobs, also after one has failed. Calls `record` with the name of each, and whether it has passed.
-    pub(crate) fn run(&self, queue: Queue, record: impl Fn(&str, bool) + Sync) {
-        let jobs = Mutex::new(queue.jobs.into_iter());
+    /// Runs all jobs in order, also after one has failed. Calls `record` with the name of each, and whether it has passed.
+    pub(crate) fn run(&self, jobs: Vec<Job>, at_once: usize, record: impl Fn(&str, bool) + Sync) {
+        let jobs = Mutex::new(jobs.into_iter());
         let next = || jobs.lock().expect("no thread panics").next();
         thread::scope(|scope| {
-            for _ in 0..queue.at_once {
+            for _ in 0..at_once {
                 scope.spawn(|| {
                     while let Some(mut job) = next() {
                         let has_passed = self.run_job(&mut job);
@@ -215,8 +203,7 @@ mod tests {
             Job { time_limit: Duration::ZERO, ..job("c", "sleep 600") },
             job("d: last", "echo out; echo error >&2"),
         ];
-        runner
-            .run(Queue { jobs, at_once: 1 }, |name, passed| assert_eq!(passed, name == "d: last"));
+        runner.run(jobs, 1, |name, passed| assert_eq!(passed, name == "d: last"));
         let expected = "3 of 4 jobs failed:\n  a (exit status: 1)\n  b (No such file or directory (os error 2))\n  \
                         c (killed at its time limit of 0:00)";
         assert_eq!(runner.finish().unwrap_err(), expected);

@@ -8,10 +8,11 @@ use std::path::Path;
 use std::thread;
 use std::time::Instant;
 
-use crate::jobs::{Job, Queue, Runner, print_times};
+use crate::jobs::{Runner, print_times};
 use crate::rust_tests::{self, processors};
-use crate::{Outcome, conformance, scratch, tools, turn};
-pub(crate) use inputs::changed_since;
+use crate::tidy::Tree;
+use crate::{Outcome, scratch, tools, turn};
+use inputs::Inputs;
 use parts::{Part, Stage};
 use passes::Passes;
 
@@ -30,8 +31,8 @@ pub(crate) enum Level {
 #[derive(Default)]
 struct Selection<'a> {
     level: Level,
-    /// Only those with an input that has changed since this commit.
-    since: Option<&'a str>,
+    /// Only those with an input among these files.
+    changed: Option<Vec<String>>,
     /// Only those that have not passed with the present inputs.
     continues: bool,
     /// Only those with one of these in their name, if there are any.
@@ -41,45 +42,51 @@ struct Selection<'a> {
 /// Runs [`Level::Test`] with a small build of its own, and only with fixed seeds. Needs no git and no root.
 pub(crate) fn test(root: &Path) -> Outcome {
     let started = Instant::now();
-    tools::provide(&parts::tools(Level::Test))?;
+    tools::provide(rust_tests::MAIN_TOOLS)?;
     let parts = parts::rust(Level::Test, rust_tests::build_quickly(root)?, 0)?;
-    run_parts(Level::Test, parts, started, |_, _| ())
+    run_parts(Level::Test, parts, started, |_, _| ())?;
+    println!("\nNo job failed. `cargo xtask ci` adds linters, databases, clients and more.");
+    Ok(())
 }
 
-/// Runs a level with the build of the whole workspace. Arguments: `[--all] [--since COMMIT] [--continue] [NAME…]`.
+/// Runs the linters, and then a level with the build of the whole workspace. Installs and builds only if a job needs it.
+/// Arguments: `[--all] [--since COMMIT] [--continue] [NAME…]`.
 pub(crate) fn run(root: &Path, level: Level, arguments: &[&str]) -> Outcome {
-    let (started, turn) = (Instant::now(), turn::current(root)?);
-    let Selection { level, since, continues, names } = Selection::parse(level, arguments)?;
-    let changed = since.map(|commit| inputs::changed_since(root, commit)).transpose()?;
+    let started = Instant::now();
+    let turn = turn::current(root)?;
+    let selection = Selection::parse(root, level, arguments)?;
+    let level = selection.level;
     let mut passes = Passes::read(root)?;
-    tools::provide(&parts::tools(level))?;
-    let programs = rust_tests::build(root)?;
-    let mut parts = parts::with_new_seeds(level, &programs, turn);
-    parts.extend(parts::rust(level, programs, turn)?);
-    parts.extend(parts::others(root, level));
-    let known = Vec::from_iter(parts.iter().map(|part| part.job.name.as_str())).join("\n  ");
-    if let Some(name) = names.iter().find(|name| !known.contains(*name)) {
-        return Err(format!("no job has `{name}` in its name:\n  {known}"));
+    let linters = selection.choose(parts::linters(), &mut passes);
+    tools::provide(&parts::tools(&linters))?;
+    run_parts(level, linters, started, |job, has_passed| passes.record(job, has_passed))?;
+
+    let mut parts = selection.choose(parts::others(root, level), &mut passes);
+    let touches_rust = selection.touches_rust(&passes.tree);
+    if touches_rust || !parts.is_empty() {
+        let rust_tools = if touches_rust { parts::rust_tools(level) } else { Vec::new() };
+        tools::provide(&[parts::tools(&parts), rust_tools].concat())?;
+        let programs = rust_tests::build(root)?;
+        parts.extend(selection.choose(parts::with_new_seeds(level, &programs, turn), &mut passes));
+        parts.splice(..0, selection.choose(parts::rust(level, programs, turn)?, &mut passes));
+        let known = Vec::from_iter(passes.job_names()).join("\n  ");
+        if let Some(name) = selection.names.iter().find(|name| !known.contains(*name)) {
+            return Err(format!("no job has `{name}` in its name:\n  {known}"));
+        }
+        println!("{}={turn} chooses the seeds and the costly tests.", turn::VARIABLE);
+        for part in &mut parts {
+            part.job.command.env(turn::VARIABLE, turn.to_string());
+        }
+        run_parts(level, parts, started, |job, has_passed| passes.record(job, has_passed))?;
     }
-    let all = parts.len();
-    parts.retain(|Part { job, sources, .. }| {
-        let inputs = passes.add(&job.name, sources);
-        (names.is_empty() || names.iter().any(|name| job.name.contains(name)))
-            && changed.as_ref().is_none_or(|paths| paths.iter().any(|path| inputs.contains(path)))
-            && !(continues && passes.has_passed(&job.name))
-    });
-    println!("{} of {all} jobs have to run.", parts.len());
-    println!("{}={turn} chooses the seeds and scenarios.", turn::VARIABLE);
-    for part in &mut parts {
-        part.job.command.env(turn::VARIABLE, turn.to_string());
-        part.job.command.envs(since.map(|commit| (conformance::BASE_VARIABLE, commit)));
-    }
-    run_parts(level, parts, started, |job, has_passed| passes.record(job, has_passed))
+    println!("\nNo job failed.");
+    Ok(())
 }
 
 /// Installs what `ci` needs.
-pub(crate) fn provide_tools() -> Outcome {
-    tools::provide(&parts::tools(Level::Ci))
+pub(crate) fn provide_tools(root: &Path) -> Outcome {
+    let others = parts::tools(&parts::others(root, Level::Ci));
+    tools::provide(&[others, parts::rust_tools(Level::Ci)].concat())
 }
 
 fn run_parts(
@@ -88,50 +95,68 @@ fn run_parts(
     started: Instant,
     record: impl Fn(&str, bool) + Sync,
 ) -> Outcome {
+    if parts.is_empty() {
+        return Ok(());
+    }
     let scratch = scratch::create_in_memory()?;
     let runner = Runner::new(if level == Level::Test { "test" } else { "ci" }, parts.len())?;
-    print_times(started, "tools and build");
-    let mut queue = |stage, at_once| {
+    print_times(started, "before these jobs");
+    let mut queue = |stage| {
         let parts = parts.extract_if(.., |part| part.stage == stage);
-        let jobs = parts.map(|Part { job, .. }| {
-            job.with_scratch(scratch.as_ref().filter(|_| stage == Stage::SideBySide))
-        });
-        Queue { jobs: jobs.collect(), at_once }
+        Vec::from_iter(parts.map(|Part { job, .. }| match stage {
+            Stage::Background => job.with_low_priority(),
+            Stage::SideBySide => job.with_scratch(scratch.as_ref()),
+            Stage::Alone => job,
+        }))
     };
-    let mut background = queue(Stage::Background, 1);
-    background.jobs = background.jobs.into_iter().map(Job::with_low_priority).collect();
+    let background = queue(Stage::Background);
     thread::scope(|scope| {
-        scope.spawn(|| runner.run(background, &record));
-        runner.run(queue(Stage::SideBySide, processors()), &record);
-        runner.run(queue(Stage::Alone, 1), &record);
+        scope.spawn(|| runner.run(background, 1, &record));
+        runner.run(queue(Stage::SideBySide), processors(), &record);
+        runner.run(queue(Stage::Alone), 1, &record);
     });
     print_times(started, "in all");
-    let (repeat, left_out) = match level {
-        Level::Test => ("test", "`cargo xtask ci` adds linters, databases, clients and more."),
-        Level::Ci => ("ci --continue", "`cargo xtask ci --all` adds the slow checks of a release."),
-        Level::All => {
-            ("ci --all --continue", "CONTRIBUTING.md lists the commands that are part of no level.")
-        }
-    };
-    runner.finish().map_err(|failures| format!("\n{failures}\nTo repeat: cargo xtask {repeat}"))?;
-    println!("\nNo job failed. {left_out}");
-    Ok(())
+    runner.finish().map_err(|failures| format!("\n{failures}"))
 }
 
 impl<'a> Selection<'a> {
-    fn parse(level: Level, arguments: &[&'a str]) -> Result<Self, String> {
+    fn parse(root: &Path, level: Level, arguments: &[&'a str]) -> Result<Self, String> {
         const USAGE: &str = "usage: cargo xtask ci [--all] [--since COMMIT] [--continue] [NAME...]";
         let (mut selection, mut arguments) =
             (Selection { level, ..Self::default() }, arguments.iter());
         while let Some(&argument) = arguments.next() {
             match argument {
                 "--all" => selection.level = Level::All,
-                "--since" => selection.since = Some(arguments.next().ok_or(USAGE)?),
+                "--since" => {
+                    let commit = arguments.next().ok_or(USAGE)?;
+                    selection.changed = Some(inputs::changed_since(root, commit)?);
+                }
                 "--continue" => selection.continues = true,
                 name if !name.starts_with('-') => selection.names.push(name),
                 _ => return Err(USAGE.to_owned()),
             }
         }
         Ok(selection)
+    }
+
+    fn choose(&self, mut parts: Vec<Part>, passes: &mut Passes) -> Vec<Part> {
+        parts.retain(|Part { job, sources, .. }| {
+            self.touches(passes.add(&job.name, sources))
+                && (self.names.is_empty() || self.names.iter().any(|name| job.name.contains(name)))
+                && !(self.continues && passes.has_passed(&job.name))
+        });
+        parts
+    }
+
+    /// Whether a Rust test may have to run. Their jobs are known only after the build.
+    fn touches_rust(&self, tree: &Tree) -> bool {
+        let mut sources = tree.crates.iter().flat_map(|member| {
+            ["src", "tests"].map(|folder| rust_tests::sources(&member.directory, folder))
+        });
+        sources.any(|sources| self.touches(&Inputs::of(tree, &sources)))
+    }
+
+    fn touches(&self, inputs: &Inputs) -> bool {
+        self.changed.as_ref().is_none_or(|paths| paths.iter().any(|path| inputs.contains(path)))
     }
 }

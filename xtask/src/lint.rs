@@ -1,12 +1,12 @@
-//! Checks of the Rust source that run no test.
+//! Checks of the source that run no test. Clippy is part of the build of the tests.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
 
 use tenure_test_databases::DATABASES;
 
-use crate::step::{cargo, run_command};
-use crate::{Outcome, deny};
+use crate::step::{cargo, read_output, run_command, shell};
+use crate::tools::{self, GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, Tool};
+use crate::{Outcome, dashboard, deny, features, python};
 
 /// Features with which the library and the guards must build alone. Each build has one feature of either, because they share
 /// most dependencies. SQLite represents all databases.
@@ -18,15 +18,43 @@ const DRIVERS_WITH_STAND_INS: [&str; 2] = ["ramcloud", "rethinkdb"];
 /// Features for tests, which the released program must not have.
 const TEST_FEATURES: [&str; 4] = ["simulated", "simulation", "injected-bugs", "short-timers"];
 
-/// Format, licenses, features and clippy.
-pub(crate) fn check(root: &Path) -> Outcome {
+pub(crate) const TOOLS: &[Tool] = &[GO, JDK, MAVEN, MICROMAMBA, NODE, NPM];
+const PARTS: [&str; 6] = ["rust", "python", "go", "typescript", "java", "dashboard"];
+
+const GOFMT: &str = "gofmt -d clients/go testing/linearizability | diff /dev/null -";
+const BIOME: &str = "npm ci --ignore-scripts --no-audit --no-fund && node_modules/.bin/biome ci --error-on-warnings";
+const SPOTLESS: &str = "mvn --batch-mode --no-transfer-progress -Plint spotless:check";
+
+/// Checks the format of these parts or of all, and runs the linters that need no build.
+pub(crate) fn run(root: &Path, parts: &[&str]) -> Outcome {
+    let run_script = |directory, script| {
+        tools::provide(TOOLS)?;
+        run_command(shell(&root.join(directory), script))
+    };
+    let parts = if parts.is_empty() { &PARTS } else { parts };
+    parts.iter().try_for_each(|part| match *part {
+        "rust" => check_rust(root),
+        "python" => check_python(root),
+        "go" => run_script(".", GOFMT),
+        "typescript" => run_script("clients/typescript", BIOME),
+        "java" => run_script("clients/java", SPOTLESS),
+        "dashboard" => run_script(dashboard::DIRECTORY, BIOME),
+        _ => Err(format!("usage: cargo xtask lint [{}]...", PARTS.join("|"))),
+    })
+}
+
+fn check_rust(root: &Path) -> Outcome {
     install_components(root)?;
     run_command(cargo(root, &["fmt", "--all", "--check"]))?;
+    run_command(cargo(root, &["fmt", "--check", features::MANIFEST]))?;
     deny::check_licenses_and_sources(root)?;
-    check_no_test_features(root)?;
-    let mut clippy = cargo(root, &["clippy", "--locked", "--workspace", "--all-targets"]);
-    clippy.args(["--all-features", "--", "-D", "warnings"]);
-    run_command(clippy)
+    check_no_test_features(root)
+}
+
+fn check_python(root: &Path) -> Outcome {
+    let all = python::suite(root, ".")?;
+    run_command(all.module(&["ruff", "format", "--check", "packaging", "python", "testing"]))?;
+    run_command(all.module(&["ruff", "check", "packaging", "python", "testing"]))
 }
 
 /// Checks that each backend builds without the others. Not part of `ci`: it builds the dependencies for each backend
@@ -47,10 +75,8 @@ fn check_alone(root: &Path, package: &str, features: &str) -> Outcome {
 
 /// Checks that `cargo build --release` enables no feature that is for tests only.
 fn check_no_test_features(root: &Path) -> Outcome {
-    let mut tree = cargo(root, &["tree", "--locked", "--edges", "features,no-dev"]);
-    let output = tree.stderr(Stdio::inherit()).output().map_err(|error| error.to_string())?;
-    let features = String::from_utf8_lossy(&output.stdout);
-    if !output.status.success() || !features.contains("tenure-log feature") {
+    let features = read_output(cargo(root, &["tree", "--locked", "--edges", "features,no-dev"]))?;
+    if !features.contains("tenure-log feature") {
         return Err("`cargo tree` does not show the features of the log".to_owned());
     }
     let is_enabled = |name: &str| features.contains(&format!("feature \"{name}\""));
@@ -62,22 +88,9 @@ fn check_no_test_features(root: &Path) -> Outcome {
 
 /// Installs rustfmt and clippy if they are missing, as in a minimal toolchain.
 pub(crate) fn install_components(root: &Path) -> Outcome {
-    let missing: Vec<&str> = [("fmt", "rustfmt"), ("clippy", "clippy")]
-        .into_iter()
-        .filter(|(subcommand, _)| !succeeds(cargo(root, &[subcommand, "--version"])))
-        .map(|(_, component)| component)
-        .collect();
-    if missing.is_empty() {
+    if ["fmt", "clippy"].iter().all(|name| read_output(cargo(root, &[name, "--version"])).is_ok()) {
         return Ok(());
     }
-    let mut rustup = Command::new("rustup");
-    rustup.args(["component", "add"]).args(&missing).current_dir(root);
-    run_command(rustup)
-        .map_err(|error| format!("install {} for this toolchain: {error}", missing.join(" and ")))
-}
-
-/// Runs a command without showing its output.
-fn succeeds(mut command: Command) -> bool {
-    command.stdout(Stdio::null()).stderr(Stdio::null());
-    command.status().is_ok_and(|status| status.success())
+    run_command(shell(root, "rustup component add rustfmt clippy"))
+        .map_err(|error| format!("install rustfmt and clippy for this toolchain: {error}"))
 }

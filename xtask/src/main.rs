@@ -21,6 +21,7 @@ mod kubernetes;
 mod levels;
 mod lint;
 mod newest;
+mod once;
 mod openstack;
 mod packages;
 mod pins;
@@ -49,28 +50,28 @@ usage: cargo xtask COMMAND
 
   demo [--listen ADDRESS]   build a small program, start a server and take a lock; the server runs until Ctrl-C
   test                      test rules, log, routes, library and `tenure lock`; needs only Rust and a C compiler
-  test --full-build         the same tests, from the build that `ci` uses
+  test --full-build         the linters, and the same tests from the build that `ci` uses
   ci [NAME...]              also linters, databases, five clients, Redis port, dashboard, compatibility; or only these jobs
      --since COMMIT         only the jobs whose inputs have changed since this commit
      --continue             only the jobs that have not passed with their present inputs
      --all                  also packages, newest databases, OpenStack, all seeds, soak tests, and each `--all` below
-  lint                      check format, licenses and features of the Rust code, and run clippy
+  lint [LANGUAGE...]        check the format of all code, and run the linters that need no build
   tools                     install what `ci` needs, or name all that is missing
   flakes [RUNS] [NAME...]   run the Rust tests ten times, or this often, on busy processors; or only these, or `--skip NAME`
   fuzz [INPUTS]             give each parser of the server 100,000 changed inputs, or this many
-  python [--all]            check the Python package: format, linter, types, and tests with the newest Python, or also the oldest
-  clients [LANGUAGE...]     check the clients for go, typescript and java: format, linter, types, tests and installation
+  python [--all]            check the Python package: types, and tests with the newest Python, or also the oldest
+  clients [LANGUAGE...]     check the clients for go, typescript and java: types, tests and installation
   redis-port [--all]        test the Redis port: commands, faults, and four lock libraries, or all that the manual lists
-  conformance [--all]       test the clients and the command line under faults; --all: each in each scenario, and the suite itself
+  conformance [PART]        test under faults: python, rust, go, typescript, java, command-line; `suite --all` tests the scenarios
   conformance DRIVER...     test another client, by the command of its driver
   linearizability [--all]   test the checker of histories; --all also runs it on real nodes, with and without injected bugs
   compatibility [--all] [PART...]
                             run the last release's drivers and tests with the present server and libraries; needs the git history;
-                            --all adds its slow tests, the Rust interface, output, data, mixed clusters and earlier releases
+                            --all adds its unchanged and slow tests, the Rust interface, output, data, mixed clusters and earlier releases
   compatibility build       only compile the last release's drivers and Rust tests
   features [build]          use the Rust libraries in a program that enables awkward features of their dependencies; or only build it
   openstack                 run the recipes for OpenStack in its own programs
-  dashboard [--screenshots] check the dashboard: format, linter, types, and tests in Chromium; or take screenshots of it
+  dashboard [--screenshots] check the dashboard: types, and tests in Chromium; or take screenshots of it
   packages [PROGRAM]        make all packages from this program or the debug one, try them, and print their sizes
   kubernetes [--release DIRECTORY] [-k TEST | -- COMMAND...]
                             try chart, manifests, image and compose file with a real kubelet and Docker; or run a command there
@@ -108,8 +109,8 @@ fn main() -> ExitCode {
         ["test"] => levels::test(&root()),
         ["test", "--full-build"] => levels::run(&root(), Level::Test, &[]),
         ["ci", rest @ ..] => levels::run(&root(), Level::Ci, rest),
-        ["tools"] => levels::provide_tools(),
-        ["lint"] => lint::check(&root()),
+        ["tools"] => levels::provide_tools(&root()),
+        ["lint", parts @ ..] => lint::run(&root(), parts),
         ["flakes", rest @ ..] => flakes::run(&root(), rest),
         ["fuzz", rest @ ..] => fuzz::run(&root(), rest),
         ["newest", rest @ ..] => newest::run(&root(), rest),

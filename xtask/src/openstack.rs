@@ -9,7 +9,7 @@ use crate::{Outcome, rust_tests};
 pub(crate) const TOOLS: &[Tool] =
     &[PYTHON, Tool::PythonVenv, Tool::Database("mysql"), Tool::Database("postgres")];
 
-/// Checks format, linter and types of the tests, and runs them.
+/// Checks the types of the tests, and runs them.
 ///
 /// # Errors
 /// If a command fails, with its command line.
@@ -17,6 +17,6 @@ pub(crate) fn run(root: &Path) -> Outcome {
     tools::provide(TOOLS)?;
     rust_tests::build_program(root)?;
     let suite = Pytest::install(root, "testing/openstack")?;
-    suite.lint()?;
+    suite.check_types()?;
     suite.test("tests", &[])
 }

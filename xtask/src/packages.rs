@@ -7,7 +7,7 @@ use std::process::Command;
 use tenure_test_databases::is_root;
 
 use crate::pytest::Pytest;
-use crate::step::{program_path, remove_directory, run_command};
+use crate::step::{program_path, remove_directory, run_command, shell};
 use crate::tools::{self, OPENSSL, PYTHON, SHELLCHECK, Tool};
 use crate::{Outcome, rust_tests};
 
@@ -94,11 +94,9 @@ fn make_and_try(root: &Path, program: &Path, xz_level: &str) -> Outcome {
 
 /// Checks the scripts and their tests. Returns the interpreter that has the libraries for the tests.
 pub(crate) fn lint(root: &Path) -> Result<PathBuf, String> {
-    let mut shellcheck = Command::new("sh");
-    shellcheck.args(["-c", LINT_SCRIPTS]).current_dir(root);
-    run_command(shellcheck)?;
+    run_command(shell(root, LINT_SCRIPTS))?;
     let scripts = Pytest::install(root, "packaging")?;
-    scripts.lint().map(|()| scripts.interpreter())
+    scripts.check_types().map(|()| scripts.interpreter())
 }
 
 /// The program that runs its arguments as root.

@@ -1,17 +1,12 @@
 //! The versions of Python packages that the checks install. `.ci/pin` writes them.
 
-use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use crate::step::{at, root};
+use crate::step::root;
 
 pub(crate) const FILE: &str = ".ci/constraints.txt";
-
-pub(crate) fn read() -> Result<String, String> {
-    let path = root().join(FILE);
-    fs::read_to_string(&path).map_err(at(&path))
-}
+pub(crate) const TEXT: &str = include_str!("../../.ci/constraints.txt");
 
 /// Constrains each pip that this command or its children run, also where pip installs the tools to build a package.
 pub(crate) fn apply(command: &mut Command) {

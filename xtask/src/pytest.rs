@@ -1,4 +1,4 @@
-//! A directory of Python code and tests, with a virtual environment of its own.
+//! A directory of Python code and tests, and its virtual environment.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,15 +17,10 @@ pub(crate) struct Pytest {
 }
 
 impl Pytest {
-    /// A directory of the repository, whose tools may not be installed yet.
-    pub(crate) fn at(root: &Path, directory: &str) -> Self {
-        let name = directory.trim_start_matches("testing/");
-        Pytest { directory: root.join(directory), environment: program_path(name, "python") }
-    }
-
-    /// Installs the tools of a directory for the system's Python, which needs [`crate::tools::Tool::PythonVenv`].
+    /// Gives a directory its own environment of the system's Python, which needs [`crate::tools::Tool::PythonVenv`].
     pub(crate) fn install(root: &Path, directory: &str) -> Result<Self, String> {
-        let suite = Pytest::at(root, directory);
+        let environment = program_path(directory.trim_start_matches("testing/"), "python");
+        let suite = Pytest { directory: root.join(directory), environment };
         suite.create_environment(Path::new("python3"))?;
         run_command(suite.module(&[&PIP_INSTALL[..], &["--group", "dev"]].concat()))?;
         suite.check_pins()?;
@@ -34,7 +29,7 @@ impl Pytest {
 
     pub(crate) fn create_environment(&self, python: &Path) -> Outcome {
         let mut create = Command::new(python);
-        create.args(["-m", "venv"]).arg(&self.environment);
+        create.args(["-m", "venv", "--clear"]).arg(&self.environment);
         run_command(create)?;
         run_command(self.module(&[&PIP_INSTALL[..], &[PIP]].concat()))
     }
@@ -42,21 +37,14 @@ impl Pytest {
     /// Fails if a package is installed whose version is not pinned.
     pub(crate) fn check_pins(&self) -> Outcome {
         let frozen = read_output(self.module(&["pip", "freeze", "--exclude-editable"]))?;
-        let unpinned = pins::unpinned(&frozen, &pins::read()?).join(", ");
+        let unpinned = pins::unpinned(&frozen, pins::TEXT).join(", ");
         if unpinned.is_empty() || self.has_own_pins() {
             return Ok(());
         }
-        Err(format!(
-            "{} lacks {unpinned}: run .ci/pin, or delete {} if they are no longer needed",
-            pins::FILE,
-            self.environment.display()
-        ))
+        Err(format!("{} lacks {unpinned}: run .ci/pin", pins::FILE))
     }
 
-    /// Checks format, linter and types.
-    pub(crate) fn lint(&self) -> Outcome {
-        run_command(self.module(&["ruff", "format", "--check", "."]))?;
-        run_command(self.module(&["ruff", "check", "."]))?;
+    pub(crate) fn check_types(&self) -> Outcome {
         run_command(self.module(&["mypy"]))
     }
 

@@ -8,12 +8,13 @@ use tenure_test_databases::missing;
 use crate::pytest::{PIP_INSTALL, Pytest, run_tests};
 use crate::step::{command_line, program_path, run_command};
 use crate::tools::{self, Tool};
-use crate::{Outcome, rust_tests};
+use crate::{Outcome, once, pins, rust_tests};
 
 /// For the tests of row locks, and as the broker of Celery.
 pub(crate) const TOOLS: &[Tool] =
     &[Tool::Database("postgres"), Tool::Database("mysql"), Tool::Database("redis")];
 
+const PROJECT: &str = include_str!("../../python/pyproject.toml");
 /// The first and the last version in the classifiers of `python/pyproject.toml`, as conda-forge installs them.
 const VERSIONS: [&str; 2] = ["3.10.22", "3.14.8"];
 
@@ -30,7 +31,7 @@ const COMPLETENESS_CHECK: &str =
 const UWSGI_BUILD: [(&str, &str); 3] =
     [("UWSGI_PROFILE", "minimal"), ("UWSGI_EMBED_PLUGINS", "python"), ("CFLAGS", "-O0")];
 
-/// Checks format, linter, types and tests with the newest Python. With `--all`, the tests have their full size,
+/// Checks types and tests with the newest Python. With `--all`, the tests have their full size,
 /// and also run with the oldest.
 ///
 /// # Errors
@@ -42,10 +43,11 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let test = |package: &Pytest, options: &[&str]| {
         run_tests(package.module(&[&PYTEST, options].concat()))
     };
-    let newest = install_for_newest(root)?;
-    newest.lint()?;
-    let environment = newest.environment.clone();
-    Pytest { directory: root.join("testing/harness"), environment }.lint()?;
+    tools::provide(TOOLS)?;
+    rust_tests::build_program(root)?;
+    suite(root, "testing/harness")?.check_types()?;
+    let newest = suite(root, "python")?;
+    newest.check_types()?;
     if arguments.is_empty() {
         return test(&newest, &[]);
     }
@@ -53,22 +55,24 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     test(&install(root, VERSIONS[0])?, &["--full-size", "--deselect", NEWEST_ONLY])
 }
 
-/// Installs the package and all that its tests need.
-pub(crate) fn install_for_newest(root: &Path) -> Result<Pytest, String> {
-    install(root, VERSIONS[1])
+/// A directory of the repository in the shared environment, which has the newest Python and all that the package's tests need.
+pub(crate) fn suite(root: &Path, directory: &str) -> Result<Pytest, String> {
+    Ok(Pytest { directory: root.join(directory), ..install(root, VERSIONS[1])? })
 }
 
 fn install(root: &Path, version: &str) -> Result<Pytest, String> {
-    let environment = program_path("debug", &format!("python{}", without_patch(version)));
+    let environment = program_path("python", without_patch(version));
     let package = Pytest { directory: root.join("python"), environment };
-    package.create_environment(&find_interpreter(version)?)?;
-    tools::provide(TOOLS)?;
-    rust_tests::build_program(root)?;
-    let mut install = package.module(&PIP_INSTALL);
-    // A build of uWSGI from the cache can refer to the interpreter of another checkout.
-    install.args(["--no-cache-dir", "--group", "dev", "--editable", "."]).envs(UWSGI_BUILD);
-    run_command(install)?;
-    package.check_pins().map(|()| package)
+    let inputs = format!("{} {PROJECT} {}", root.display(), pins::TEXT);
+    once::make(&package.environment, &inputs, |_| {
+        package.create_environment(&find_interpreter(version)?)?;
+        let mut install = package.module(&PIP_INSTALL);
+        // A build of uWSGI from the cache can refer to the interpreter of another checkout.
+        install.args(["--no-cache-dir", "--group", "dev", "--editable", "."]).envs(UWSGI_BUILD);
+        run_command(install)?;
+        package.check_pins()
+    })?;
+    Ok(package)
 }
 
 /// The interpreter from the search path, or else one that micromamba installs in the target directory.
@@ -109,10 +113,9 @@ mod tests {
 
     #[test]
     fn tested_versions_are_the_limits_that_the_package_declares() {
-        let project = include_str!("../../python/pyproject.toml");
-        let classifiers = project.split("\"Programming Language :: Python :: ").skip(1);
+        let classifiers = PROJECT.split("\"Programming Language :: Python :: ").skip(1);
         let declared: Vec<&str> = classifiers.filter_map(|rest| rest.split('"').next()).collect();
         assert_eq!([declared[0], declared[declared.len() - 1]], VERSIONS.map(without_patch));
-        assert!(project.contains(&format!("requires-python = \">={}\"", declared[0])));
+        assert!(PROJECT.contains(&format!("requires-python = \">={}\"", declared[0])));
     }
 }

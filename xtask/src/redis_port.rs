@@ -2,22 +2,11 @@
 
 use std::path::Path;
 
-use crate::pytest::Pytest;
-use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, PYTHON, Tool};
-use crate::{Outcome, rust_tests, turn};
+use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, Tool};
+use crate::{Outcome, python, rust_tests, turn};
 
-pub(crate) const TOOLS: &[Tool] = &[
-    GO,
-    JDK,
-    MAVEN,
-    NODE,
-    NPM,
-    OPENSSL,
-    PYTHON,
-    Tool::PythonVenv,
-    Tool::Database("postgres"),
-    Tool::Database("redis"),
-];
+pub(crate) const TOOLS: &[Tool] =
+    &[GO, JDK, MAVEN, NODE, NPM, OPENSSL, Tool::Database("postgres"), Tool::Database("redis")];
 /// What `--all` needs besides.
 pub(crate) const ALL_LIBRARIES_TOOLS: &[Tool] = &[
     Tool::Program("php", "php-cli"),
@@ -30,7 +19,7 @@ pub(crate) const ALL_LIBRARIES_TOOLS: &[Tool] = &[
     Tool::Library("ruby-redis"),
 ];
 
-/// Checks format, linter and types of the tests, and runs them with four libraries, or with all.
+/// Checks the types of the tests, and runs them with four libraries, or with all.
 ///
 /// # Errors
 /// If an argument is unknown or a command fails.
@@ -44,7 +33,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     };
     tools::provide(&[TOOLS, more_tools].concat())?;
     rust_tests::build_program(root)?;
-    let suite = Pytest::install(root, "testing/redis-port")?;
-    suite.lint()?;
+    let suite = python::suite(root, "testing/redis-port")?;
+    suite.check_types()?;
     suite.test("tests", options)
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::pytest::Pytest;
-use crate::step::{at, program_path, read_output, remove_directory, run_command};
+use crate::step::{at, git, program_path, read_output, remove_directory, run_command};
 use crate::tidy::Tree;
 use crate::tools::{self, GO, JDK, MAVEN, MICROMAMBA, NODE, NPM, Tool, conda_program, version_in};
 use crate::{Outcome, deny, packages, version};
@@ -47,9 +47,7 @@ fn common_version(root: &Path) -> Result<String, String> {
 
 /// The program names its commit, which must be its whole source.
 fn check_committed(root: &Path) -> Outcome {
-    let mut status = Command::new("git");
-    status.args(["status", "--porcelain"]).current_dir(root);
-    match read_output(status)?.trim_end() {
+    match git(root, &["status", "--porcelain"])?.trim_end() {
         "" => Ok(()),
         changes => Err(format!("commit or remove these changes before a release:\n{changes}")),
     }

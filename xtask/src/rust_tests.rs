@@ -1,8 +1,9 @@
 //! Builds the Rust tests, and makes jobs of them.
 //!
 //! There are two builds. All commands share the full one, because each selection of packages has other features, and cargo
-//! would compile most dependencies again for it. The quick one is for `cargo xtask test` alone.
+//! would compile most dependencies again for it. The quick one is for `cargo xtask test` and the demo.
 
+use std::io::{BufRead, BufReader};
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -10,10 +11,10 @@ use std::thread::available_parallelism;
 
 use serde_json::Value;
 
-use crate::Outcome;
 use crate::jobs::{IS_BUILT, Job};
-use crate::step::{cargo, command_line};
+use crate::step::{cargo, cargo_with_clippy, command_line, read_output};
 use crate::tools::{self, LIBSECCOMP, OPENSSL, Tool, toolchain};
+use crate::{Outcome, lint};
 
 /// What the main tests need. These are only named if they are missing, so that nothing asks for root.
 pub(crate) const MAIN_TOOLS: &[Tool] = &[
@@ -56,10 +57,9 @@ pub(crate) const QUICK_PACKAGES: [&str; 8] = [
     SIMULATION,
 ];
 
-/// It needs more than the 4,096 open files that some systems allow.
-const MANY_FILES_TEST: &str = "::ten_thousand_idle_connections";
-
-const INCREMENTAL: &str = "CARGO_INCREMENTAL";
+/// Tests that are left to `ci`. One needs more than the 4,096 open files that some systems allow. The others repeat all
+/// tests of the routes.
+const LEFT_TO_CI: [&str; 2] = ["::ten_thousand_idle_connections", "routes::transports::"];
 
 /// How many tests of a program run at once, for each processor. Most wait for much of their time.
 const TESTS_PER_PROCESSOR: usize = 2;
@@ -75,44 +75,83 @@ pub(crate) struct TestProgram {
     pub(crate) directory: PathBuf,
 }
 
-/// Builds all test programs, and with them the program `tenure` and the examples.
+/// Builds all tests, programs and examples.
+///
+/// # Errors
+/// Also if the compiler or clippy has a warning.
 pub(crate) fn build(root: &Path) -> Result<Vec<TestProgram>, String> {
-    tools::provide(&[LIBSECCOMP])?;
-    run_build(cargo(root, &["test", "--workspace", "--features", "all-tests"]))
+    let messages = build_workspace(root)?;
+    if messages.iter().any(|message| message["message"]["level"] == "warning") {
+        return Err("The warnings above are errors in this project.".to_owned());
+    }
+    test_programs(&messages)
 }
 
 /// Builds only the integration tests of [`QUICK_PACKAGES`], and a program `tenure` without databases and Redis port.
 pub(crate) fn build_quickly(root: &Path) -> Result<Vec<TestProgram>, String> {
-    let mut build = cargo(root, &["test", "--test", "all", "--no-default-features"]);
-    build.args(QUICK_PACKAGES.iter().flat_map(|package| ["--package", package]));
-    // Incremental data makes the first build slower.
-    build.env(INCREMENTAL, std::env::var_os(INCREMENTAL).unwrap_or("0".into()));
-    run_build(build)
+    test_programs(&run_build(quick_build(root, &["--test=all"]))?)
 }
 
-fn run_build(mut build: Command) -> Result<Vec<TestProgram>, String> {
-    build.args(["--locked", "--no-run", "--message-format=json-render-diagnostics"]);
-    let built = build.stderr(Stdio::inherit()).output().map_err(|error| error.to_string())?;
-    if !built.status.success() {
-        return Err(command_line(&build));
-    }
-    let messages = String::from_utf8_lossy(&built.stdout);
-    let programs: Vec<TestProgram> = messages.lines().filter_map(parse_message).collect();
-    if programs.is_empty() { Err("cargo built no tests".to_owned()) } else { Ok(programs) }
+/// The command that builds these targets of [`QUICK_PACKAGES`].
+pub(crate) fn quick_build(root: &Path, targets: &[&str]) -> Command {
+    let mut build = cargo(root, &["build", "--locked", "--profile=test", "--no-default-features"]);
+    build.args(QUICK_PACKAGES.iter().flat_map(|package| ["--package", package])).args(targets);
+    build
+}
+
+/// Prints the warnings and errors of a build, and returns all messages of cargo. These repeat the warnings of crates that
+/// were already built.
+pub(crate) fn run_build(mut build: Command) -> Result<Vec<Value>, String> {
+    build.arg("--message-format=json").stdout(Stdio::piped());
+    let mut cargo = build.spawn().map_err(|error| error.to_string())?;
+    let lines = BufReader::new(cargo.stdout.take().expect("it is piped")).lines();
+    let messages = lines
+        .map_while(Result::ok)
+        .filter_map(|line| serde_json::from_str::<Value>(&line).ok())
+        .inspect(|message| eprint!("{}", message["message"]["rendered"].as_str().unwrap_or("")))
+        .collect();
+    let is_built = cargo.wait().is_ok_and(|status| status.success());
+    if is_built { Ok(messages) } else { Err(command_line(&build)) }
 }
 
 /// Builds `target/debug/tenure` for tests in other languages, unless the caller has.
 pub(crate) fn build_program(root: &Path) -> Outcome {
-    if std::env::var_os(IS_BUILT).is_some() { Ok(()) } else { build(root).map(drop) }
+    if std::env::var_os(IS_BUILT).is_some() { Ok(()) } else { build_workspace(root).map(drop) }
 }
 
 pub(crate) fn processors() -> usize {
     available_parallelism().map_or(1, NonZero::get)
 }
 
-/// Parses a JSON message of cargo. Returns `None` if it does not announce a test program.
-fn parse_message(message: &str) -> Option<TestProgram> {
-    let message: Value = serde_json::from_str(message).ok()?;
+/// The paths that the tests in a folder of a crate read, separated by spaces. The folder is `src` or `tests`.
+pub(crate) fn sources(directory: &str, folder: &str) -> String {
+    let more = match (directory, folder) {
+        ("crates/cli", "tests") => {
+            " docs/learn docs/operate docs/program docs/reference docs/use testing/linearizability"
+        }
+        ("crates/store", "src") => " docs/design/store.md",
+        ("xtask", _) => " .github",
+        _ => "",
+    };
+    format!("{directory}{more}")
+}
+
+fn build_workspace(root: &Path) -> Result<Vec<Value>, String> {
+    tools::provide(&[LIBSECCOMP])?;
+    lint::install_components(root)?;
+    let mut build =
+        cargo_with_clippy(root, &["build", "--locked", "--profile=test", "--workspace"]);
+    build.args(["--features=all-tests", "--bins", "--examples", "--tests"]);
+    run_build(build)
+}
+
+fn test_programs(messages: &[Value]) -> Result<Vec<TestProgram>, String> {
+    let programs = Vec::from_iter(messages.iter().filter_map(parse_message));
+    if programs.is_empty() { Err("cargo built no tests".to_owned()) } else { Ok(programs) }
+}
+
+/// Returns `None` if the message does not announce a test program.
+fn parse_message(message: &Value) -> Option<TestProgram> {
     if message["profile"]["test"] != true {
         return None;
     }
@@ -137,19 +176,14 @@ impl TestProgram {
         QUICK_PACKAGES.contains(&self.package.as_str())
             && self.is_integration_test()
             && !test.split("::").any(|module| module == "databases")
-            && !test.contains(MANY_FILES_TEST)
+            && !LEFT_TO_CI.iter().any(|name| test.contains(name))
             && (self.package != "tenure-cli" || test.starts_with("lock::"))
     }
 
     /// The directories that its tests read, separated by spaces.
     pub(crate) fn sources(&self) -> String {
         let own = self.directory.strip_prefix(crate::root()).expect("it is in the workspace");
-        let more = match self.package.as_str() {
-            "tenure-cli" => " docs testing/linearizability",
-            "xtask" => " .github",
-            _ => "",
-        };
-        format!("{}{more}", own.display())
+        sources(&own.to_string_lossy(), if self.is_integration_test() { "tests" } else { "src" })
     }
 
     /// Whether it has the tests of the directory `tests`, which take longer than unit tests.
@@ -160,10 +194,8 @@ impl TestProgram {
     /// The names of its tests.
     pub(crate) fn list(&self) -> Result<Vec<String>, String> {
         let mut list = Command::new(&self.path);
-        list.args(["--list", "--format=terse"]).stderr(Stdio::inherit());
-        let listed = list.output().ok().filter(|listed| listed.status.success());
-        let listed = listed.ok_or_else(|| command_line(&list))?;
-        let text = String::from_utf8_lossy(&listed.stdout);
+        list.args(["--list", "--format=terse"]);
+        let text = read_output(list)?;
         Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(str::to_owned).collect())
     }
 
@@ -199,6 +231,7 @@ mod tests {
 
     #[test]
     fn only_test_programs_are_found() {
+        let parse = |text: String| parse_message(&text.parse().unwrap());
         let message = |test: bool| {
             format!(
                 r#"{{"reason":"compiler-artifact","package_id":"path+file:///w/testing/sim#tenure-sim@0.1.0",
@@ -206,12 +239,11 @@ mod tests {
                 "profile":{{"test":{test}}},"executable":"/t/all-1"}}"#
             )
         };
-        assert_eq!(parse_message(&message(true)).unwrap().job().name, "tenure-sim src/lib.rs");
+        assert_eq!(parse(message(true)).unwrap().job().name, "tenure-sim src/lib.rs");
         let unnamed = message(true)
             .replace("testing/sim#tenure-sim@", "crates/tenure#")
             .replace("/sim/", "/tenure/");
-        assert_eq!(parse_message(&unnamed).unwrap().package, "tenure");
-        assert!(parse_message(&message(false)).is_none());
-        assert!(parse_message("warning: something else").is_none());
+        assert_eq!(parse(unnamed).unwrap().package, "tenure");
+        assert!(parse(message(false)).is_none());
     }
 }

@@ -18,6 +18,22 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
     let program = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(program);
     command.args(arguments).current_dir(root);
+    // Incremental data slows the first build and doubles its size. All commands must agree, or each would build again.
+    command.env("CARGO_INCREMENTAL", std::env::var_os("CARGO_INCREMENTAL").unwrap_or("0".into()));
+    command
+}
+
+/// Like [`cargo`], but clippy compiles the workspace's crates. `cargo clippy` would go through all code a second time.
+pub(crate) fn cargo_with_clippy(root: &Path, arguments: &[&str]) -> Command {
+    let mut command = cargo(root, arguments);
+    command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver");
+    command
+}
+
+/// A script for `sh`, in a directory.
+pub(crate) fn shell(directory: &Path, script: &str) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-c", script]).current_dir(directory);
     command
 }
 
@@ -50,6 +66,21 @@ pub(crate) fn read_output(mut command: Command) -> Result<String, String> {
         return Err(format!("{command_line}: {}", String::from_utf8_lossy(&output.stderr).trim()));
     }
     String::from_utf8(output.stdout).map_err(|_| format!("{command_line}: not UTF-8"))
+}
+
+/// The output of git in a directory.
+pub(crate) fn git(directory: &Path, arguments: &[&str]) -> Result<String, String> {
+    let mut git = Command::new("git");
+    git.args(arguments).current_dir(directory);
+    read_output(git)
+}
+
+/// The files below a directory that git does not ignore, relative to it.
+pub(crate) fn list_files(directory: &Path) -> Result<Vec<String>, String> {
+    let listed = git(directory, &["ls-files", "-z", "--cached", "--others", "--exclude-standard"])?;
+    // Git also lists files that are deleted, but not yet in a commit.
+    let files = listed.split('\0').filter(|file| directory.join(file).is_file());
+    Ok(files.map(str::to_owned).collect())
 }
 
 /// Removes a directory, if it exists.

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::step::{cargo, program_path, run_command};
+use crate::step::{cargo, program_path, run_command, shell};
 use crate::tools::{self, GO, MICROMAMBA, SHELLCHECK, Tool};
 use crate::{Outcome, rust_tests};
 
@@ -51,11 +51,8 @@ pub(crate) fn check_linearizability(root: &Path, arguments: &[&str]) -> Outcome 
         return Err("usage: cargo xtask linearizability [--all]".to_owned());
     }
     tools::provide(&[GO, MICROMAMBA, SHELLCHECK])?;
-    let check = root.join("testing/linearizability/check");
-    let mut shellcheck = Command::new("shellcheck");
-    shellcheck.arg(&check).arg(root.join("clients/go/staticcheck"));
-    run_command(shellcheck)?;
-    run_command(Command::new(check))?;
+    let check = "shellcheck check ../../clients/go/staticcheck && ./check";
+    run_command(shell(&root.join("testing/linearizability"), check))?;
     if arguments.is_empty() {
         return Ok(());
     }

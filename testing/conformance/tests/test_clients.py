@@ -4,12 +4,7 @@ import pytest
 
 from scenarios import SCENARIOS, Scenario
 
-CASES = [
-    pytest.param(scenario, id=scenario.name, marks=pytest.mark.turns("command") if scenario.takes_turns else ())
-    for scenario in SCENARIOS
-]
 
-
-@pytest.mark.parametrize("scenario", CASES)
+@pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda scenario: scenario.name)
 def test_client(command: list[str], scenario: Scenario) -> None:
     scenario.run(command)

@@ -4,19 +4,16 @@ use std::path::PathBuf;
 
 use super::baseline::{Baseline, read, with_other_version, write};
 use super::{Extent, install_suite, rust_workspace};
+use crate::conformance::CLIENTS;
 use crate::step::read_output;
 use crate::{Outcome, clients, turn};
-
-const CLIENTS: [&str; 5] = ["python", "rust", "go", "typescript", "java"];
 
 /// Runs each scenario with one of the clients. With [`Extent::All`], each with all, and those of the command line.
 pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
     let suite = install_suite(baseline)?;
     let tests = build(baseline)?.join("testing/conformance/tests");
     let mut pytest = suite.module(&["pytest", "-m", "not self_test"]);
-    pytest
-        .env("TENURE_RUST_DRIVER", rust_workspace::build_driver(baseline, extent)?)
-        .current_dir(&tests);
+    pytest.env("TENURE_RUST_DRIVER", rust_workspace::build_driver(baseline)?).current_dir(&tests);
     if extent == Extent::Quick {
         let mut list = suite.module(&["pytest", "--collect-only", "--quiet", "--numprocesses=0"]);
         list.args(["--client", CLIENTS[0], "--rootdir=.", "test_clients.py"]).current_dir(&tests);
@@ -28,7 +25,9 @@ pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
 /// Builds the drivers but Rust's, once. Returns the source in which they are.
 pub(super) fn build(baseline: &Baseline) -> Result<PathBuf, String> {
     let source = extract(baseline)?;
-    baseline.make_once("built-drivers", "", |_| clients::build_drivers(&source))?;
+    baseline.make_once("built-drivers", "", |_| {
+        CLIENTS.iter().try_for_each(|client| clients::build_driver(&source, client))
+    })?;
     Ok(source)
 }
 

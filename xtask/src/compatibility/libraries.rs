@@ -7,8 +7,10 @@ use std::process::Command;
 use super::baseline::{Baseline, EARLY_BUILD};
 use super::deselected::{EARLY_PYTHON_TESTS, REFUSED_PREFIX, UNSHARED_ACQUIRES};
 use super::{Extent, install_suite};
-use crate::step::{at, program_path, read_output, remove_directory, run_command};
-use crate::{Outcome, python};
+use crate::step::{
+    at, list_files, program_path, read_output, remove_directory, run_command, shell,
+};
+use crate::{Outcome, python, tools};
 
 pub(super) struct Library {
     language: &'static str,
@@ -30,6 +32,16 @@ const JAVA: Library =
 const SLOW_PYTHON_TESTS: [&str; 7] =
     ["dragonflow", "frameworks", "interrupts", "package", "*recipes", "rowlock*", "tooz"];
 
+/// False for a library whose present tests have every line of the old ones, which would then only run twice.
+pub(super) fn has_own_tests(baseline: &Baseline, part: &str) -> Result<bool, String> {
+    let library = [RUST, PYTHON, GO, TYPESCRIPT, JAVA].into_iter().find(|it| it.language == part);
+    let Some(Library { directory, tests, .. }) = library else { return Ok(true) };
+    // The quick tests of other languages run no example of a page.
+    let page = (part == PYTHON.language).then_some("docs/program/python.md");
+    let tests = format!("{directory}/{tests}");
+    baseline.has_lost_lines(&[&[tests.as_str()], page.as_slice()].concat())
+}
+
 /// A copy of the baseline without the private tests of a library.
 pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<PathBuf, String> {
     let (suite, name) = (install_suite(baseline)?, format!("tests-{}", library.language));
@@ -42,19 +54,15 @@ pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<Pat
     })
 }
 
-/// Also lints the suite's own code.
 pub(super) fn test_python(baseline: &Baseline, extent: Extent) -> Outcome {
-    install_suite(baseline)?.lint()?;
     let package = with_present_library(baseline, &PYTHON)?;
-    let mut pytest = match extent {
-        Extent::All => python::install_for_newest(&baseline.repository)?.module(&["pytest"]),
-        Extent::Quick => {
-            let mut pytest = install_suite(baseline)?.module(&["pytest", "--numprocesses=6"]);
-            pytest.args(SLOW_PYTHON_TESTS.map(|name| format!("--ignore-glob=*/test_{name}.py")));
-            pytest.args(["-k", "not ten_thousand"]).env("PYTHONPATH", package.join("src"));
-            pytest
-        }
-    };
+    let mut pytest = install_suite(baseline)?.module(&["pytest"]);
+    if extent == Extent::Quick {
+        pytest.args(SLOW_PYTHON_TESTS.map(|name| format!("--ignore-glob=*/test_{name}.py")));
+        pytest.args(["--numprocesses=6", "-k", "not ten_thousand"]);
+    } else {
+        tools::provide(python::TOOLS)?;
+    }
     if baseline.commit == EARLY_BUILD {
         for (test, reason) in EARLY_PYTHON_TESTS {
             println!("left out: {test}: {reason}");
@@ -85,12 +93,11 @@ pub(super) fn test_typescript(baseline: &Baseline, extent: Extent) -> Outcome {
     }
     let test = "node --test --test-concurrency=4 --test-timeout=400000 --test-reporter=spec build/tests/*.test.js";
     let recipes = "(cd recipes && npm ci --ignore-scripts --no-audit --no-fund)";
-    let mut shell = Command::new("sh");
-    shell.arg("-c").arg(match extent {
+    let script = match extent {
         Extent::Quick => format!("node build.js && {test}"),
         Extent::All => format!("node build.js && {recipes} && {test}"),
-    });
-    run_in(&package, shell)
+    };
+    run_in(&package, shell(&package, &script))
 }
 
 pub(super) fn test_java(baseline: &Baseline, _: Extent) -> Outcome {
@@ -116,7 +123,7 @@ fn with_present_library(baseline: &Baseline, library: &Library) -> Result<PathBu
     find(&old, &["!", "-path", library.tests, "-delete"])?;
     find(&old, &["-iname", "settings*", "-exec", "sed", "-i", REFUSED_PREFIX, "{}", "+"])?;
     let tests = find(&present, &["-path", library.tests])?;
-    for file in baseline.present_files(library.directory)? {
+    for file in list_files(&present)? {
         if !tests.lines().any(|test| test.strip_prefix("./") == Some(&file)) {
             let target = old.join(&file);
             fs::create_dir_all(target.parent().expect("it is in a directory"))

@@ -1,7 +1,7 @@
 //! Compares the public Rust interface with that of the baseline, by `cargo semver-checks`.
 //!
 //! By itself, that tool builds all dependencies for each crate and version. Here it gets rustdoc's JSON, which is made
-//! with the dependencies that the linters have checked.
+//! in one target directory.
 
 use std::fs::{self, Permissions};
 use std::io;

@@ -6,14 +6,12 @@
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
-
-use serde_json::Value;
+use std::process::Command;
 
 use super::baseline::{Baseline, read, write};
 use super::{Extent, drivers, libraries};
-use crate::step::{at, cargo, program_path, read_output, remove_directory};
-use crate::{Outcome, rust_tests, tools};
+use crate::step::{at, cargo_with_clippy, program_path, remove_directory};
+use crate::{Outcome, once, rust_tests, tools};
 
 /// The directories of the workspace's members.
 const LINKED: [&str; 3] = ["crates", "testing", "xtask"];
@@ -26,7 +24,7 @@ const TEST_THREADS: &str = "--test-threads=8";
 
 /// Runs the tests; those on databases only with [`Extent::All`].
 pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
-    let mut test = Command::new(build(baseline, extent)?);
+    let mut test = Command::new(build_tests(baseline, extent)?);
     // In the checkout, the library would find the key that a server has left in `tenure-data`.
     test.arg(TEST_THREADS).current_dir(&baseline.directory);
     if extent == Extent::All {
@@ -35,25 +33,28 @@ pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
     crate::pytest::run_tests(test)
 }
 
-pub(super) fn build_driver(baseline: &Baseline, extent: Extent) -> Result<PathBuf, String> {
-    build(baseline, extent).map(|_| program_path("debug", "baseline-driver"))
+pub(super) fn build_driver(baseline: &Baseline) -> Result<PathBuf, String> {
+    build(baseline, &["--example=baseline-driver"])
 }
 
-/// Builds the driver and the tests, and returns the program of the tests.
-pub(super) fn build(baseline: &Baseline, extent: Extent) -> Result<PathBuf, String> {
-    drivers::extract(baseline)?;
+pub(super) fn build_tests(baseline: &Baseline, extent: Extent) -> Result<PathBuf, String> {
     libraries::public_tests(baseline, &libraries::RUST)?;
-    let _lock = baseline.lock(WORKSPACE)?;
-    let mut build = cargo(&create(baseline)?, &["build", "--profile=test", "--workspace"]);
-    build.args(["--bin=baseline-driver", "--test=baseline", "--target-dir"]);
-    build.arg(program_path("debug", "").parent().expect("it is in the target directory"));
-    build.args((extent == Extent::All).then_some("--features=baseline-tests/databases"));
-    build.arg("--message-format=json-render-diagnostics").stderr(Stdio::inherit());
-    let messages = read_output(build)?;
-    let mut messages = messages.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let tests = messages.rfind(|message| message["target"]["name"] == "baseline");
-    let path = tests.and_then(|tests| tests["executable"].as_str().map(PathBuf::from));
-    path.ok_or_else(|| "cargo has built no tests".to_owned())
+    match extent {
+        Extent::Quick => build(baseline, &["--test=baseline"]),
+        Extent::All => build(baseline, &["--test=baseline", "--features=baseline-tests/databases"]),
+    }
+}
+
+/// Returns the one program that the options select.
+fn build(baseline: &Baseline, options: &[&str]) -> Result<PathBuf, String> {
+    drivers::extract(baseline)?;
+    let _lock = once::lock(&baseline.directory.join(WORKSPACE))?;
+    let mut build =
+        cargo_with_clippy(&create(baseline)?, &["build", "--profile=test", "--workspace"]);
+    build.args(options).arg("--target-dir").arg(program_path("", ""));
+    let messages = rust_tests::run_build(build)?;
+    let program = messages.iter().find_map(|message| message["executable"].as_str());
+    program.map(PathBuf::from).ok_or_else(|| "cargo has built no program".to_owned())
 }
 
 fn create(baseline: &Baseline) -> Result<PathBuf, String> {

@@ -2,19 +2,19 @@
 
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
 
-use crate::step::read_output;
+use crate::step::git;
 use crate::tidy::Tree;
 
 /// The inputs of every job: how it is built and run, and files that tests in several folders read.
-const SHARED: [&str; 10] = [
+const SHARED: [&str; 11] = [
     ".cargo",
-    crate::pins::FILE,
+    ".ci",
     "Cargo.lock",
     "Cargo.toml",
     "LICENSE-APACHE",
     "LICENSE-MIT",
+    "clippy.toml",
     "python/pyproject.toml",
     "xtask",
     "crates/server/src/fuzz.rs",
@@ -33,7 +33,8 @@ pub(super) struct Inputs {
 
 impl Inputs {
     /// Each word of `sources` is the name of a crate that the job runs, or a path with its tests; `.` is all files.
-    /// Adds the crates that these depend on, and each page whose file name stands in the tests.
+    /// Adds the crates that these depend on, and each page whose file name stands in the tests. A design page
+    /// counts only as a source, because many comments name one.
     pub(super) fn of(tree: &Tree, sources: &str) -> Self {
         let (mut inputs, mut names) = (Inputs::default(), Vec::from_iter(sources.split(' ')));
         inputs.paths.extend(names.iter().map(|path| path.trim_end_matches('.').to_owned()));
@@ -57,20 +58,16 @@ impl Inputs {
         let is_in = |directory: &String| Path::new(path).starts_with(directory);
         self.paths.iter().any(is_in)
             || self.crates.iter().any(is_in) && !path.contains("/tests/")
-            || page_names(path).any(|name| self.pages.contains(name))
+            || !path.starts_with("docs/design/")
+                && page_names(path).any(|name| self.pages.contains(name))
     }
 }
 
 /// The files that the working tree has added, changed or deleted since it branched off from a commit.
-pub(crate) fn changed_since(root: &Path, commit: &str) -> Result<Vec<String>, String> {
-    let list = |arguments: &[&str]| {
-        let mut git = Command::new("git");
-        git.args(arguments).current_dir(root);
-        read_output(git)
-    };
+pub(super) fn changed_since(root: &Path, commit: &str) -> Result<Vec<String>, String> {
     let listed =
-        list(&["diff", "-z", "--name-only", "--no-renames", "--merge-base", commit, "--"])?
-            + &list(&["ls-files", "-z", "--others", "--exclude-standard"])?;
+        git(root, &["diff", "-z", "--name-only", "--no-renames", "--merge-base", commit, "--"])?
+            + &git(root, &["ls-files", "-z", "--others", "--exclude-standard"])?;
     Ok(listed.split_terminator('\0').map(str::to_owned).collect())
 }
 

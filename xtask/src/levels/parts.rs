@@ -9,10 +9,11 @@ use self::Stage::{Alone, Background, SideBySide};
 use super::Level;
 use crate::jobs::Job;
 use crate::rust_tests::{self, TestProgram};
-use crate::tools::Tool;
+use crate::step::{cargo, cargo_with_clippy};
+use crate::tools::{MICROMAMBA, Tool};
 use crate::{
-    clients, compatibility, conformance, dashboard, features, newest, openstack, packages, python,
-    redis_port, torture,
+    clients, compatibility, conformance, dashboard, features, lint, newest, openstack, packages,
+    python, redis_port, torture,
 };
 
 /// More than a plan runs, so that no two turns share a seed.
@@ -22,7 +23,7 @@ const PLAN_SECONDS: u32 = 4;
 /// The tests of the rules that get new cases with each turn, how many, and from which level on. A new case of the
 /// comparison can show a harmless difference that no change has caused.
 const RULE_SEARCHES: [(&str, usize, Level); 2] =
-    [("properties", 200, Level::Test), ("both_backends::random", 1000, Level::All)];
+    [("properties", 200, Level::Ci), ("both_backends::random", 1000, Level::All)];
 const TIME_LIMIT_WITH_ALL: Duration = Duration::from_hours(3);
 
 /// Costly Rust tests, by the beginning of their names. `ci` runs one in [`TURNS`] of them. Each driver passes its
@@ -50,39 +51,54 @@ pub(super) struct Part {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Stage {
-    /// Jobs that wait for much of their time.
+    /// One job for each processor. They wait for much of their time.
     SideBySide,
-    /// Afterwards, one at a time. Each runs many tests at once, and needs all processors to keep their time limits.
+    /// Afterwards, one at a time.
     Alone,
     /// Jobs that only compute. They use the processor time that the others leave.
     Background,
 }
 
+/// The commands that run before the build, and their sources.
+const LINTERS: &[(&str, &str)] = &[
+    ("tidy", "."),
+    ("lint python", "packaging python testing"),
+    ("lint rust", "crates testing deny.toml rustfmt.toml"),
+    ("lint java", "clients/java"),
+    ("lint go", "clients/go testing/linearizability"),
+    ("lint typescript", "clients/typescript"),
+    ("lint dashboard", dashboard::DIRECTORY),
+];
+
 /// The commands of `ci` and their sources, in their order. With `[--all]`, the full check passes that option.
 #[rustfmt::skip]
 const CI: &[(Stage, &str, &str)] = &[
     (SideBySide, "python [--all]", "tenure-cli python testing/harness"),
+    (SideBySide, "conformance go", "tenure-cli testing/conformance testing/harness clients/go"),
+    (SideBySide, "conformance typescript", "tenure-cli testing/conformance testing/harness clients/typescript"),
     (SideBySide, "dashboard", "tenure-cli crates/server/dashboard"),
-    (SideBySide, "tidy", "."),
-    (SideBySide, "linearizability [--all]", "tenure-cli tenure-torture testing/linearizability clients/go/staticcheck"),
-    (SideBySide, "compatibility typescript [--all]", "tenure-cli testing/compatibility clients/typescript"),
+    (SideBySide, "conformance java", "tenure-cli testing/conformance testing/harness clients/java"),
+    (SideBySide, "clients go", "tenure-cli clients/go"),
+    (SideBySide, "conformance python", "tenure-cli testing/conformance testing/harness python/src"),
+    (SideBySide, "clients typescript", "tenure-cli clients/typescript"),
+    (SideBySide, "clients java", "tenure-cli clients/java"),
+    (SideBySide, "redis-port [--all]", "tenure-cli testing/redis-port testing/conformance/tests testing/harness testing/linearizability"),
+    (SideBySide, "conformance rust", "tenure-cli testing/conformance testing/harness"),
+    // Late, because these wait for the builds in the background.
+    (SideBySide, "compatibility drivers [--all]", "tenure-cli testing/compatibility"),
+    (SideBySide, "conformance command-line", "tenure-cli testing/conformance testing/harness"),
+    (SideBySide, "compatibility python [--all]", "tenure-cli testing/compatibility testing/harness python"),
     (SideBySide, "compatibility java [--all]", "tenure-cli testing/compatibility clients/java"),
+    (SideBySide, "compatibility typescript [--all]", "tenure-cli testing/compatibility clients/typescript"),
+    (SideBySide, "compatibility go [--all]", "tenure-cli testing/compatibility clients/go"),
+    (SideBySide, "compatibility rust [--all]", "tenure-cli testing/compatibility crates/tenure"),
+    (SideBySide, "conformance suite [--all]", "tenure-cli testing/conformance testing/harness python/src docs/design/clients.md"),
+    (SideBySide, "linearizability [--all]", "tenure-cli tenure-torture testing/linearizability clients/go/staticcheck"),
+    (SideBySide, "features", "tenure-cli tenure-test-databases testing/features"),
     // A keep-alive that arrives late gets a write of its own, so the counts depend on the load.
     (Alone, "bench --costs --check", "tenure-cli tenure-versus"),
-    (Alone, "compatibility go [--all]", "tenure-cli testing/compatibility clients/go"),
-    (Alone, "clients go", "tenure-cli clients/go"),
-    (Alone, "clients typescript", "tenure-cli clients/typescript"),
-    (Alone, "clients java", "tenure-cli clients/java"),
-    (Alone, "conformance [--all]", "tenure-cli testing/conformance testing/harness clients python/src"),
-    (Alone, "redis-port [--all]", "tenure-cli testing/redis-port testing/conformance/tests testing/harness testing/linearizability"),
-    (Alone, "compatibility python [--all]", "tenure-cli testing/compatibility testing/harness python"),
-    // Last, because cargo waits for `lint`.
-    (Alone, "compatibility drivers [--all]", "tenure-cli testing/compatibility"),
-    (Alone, "compatibility rust [--all]", "tenure-cli testing/compatibility tenure-stand-ins tenure-test-databases"),
-    (Alone, "features", "tenure-cli tenure-test-databases testing/features"),
     (Background, "compatibility build", "tenure-cli testing/compatibility"),
     (Background, "features build", "tenure-cli tenure-test-databases testing/features"),
-    (Background, "lint", "."),
 ];
 
 /// The commands that the full check adds, and their sources.
@@ -102,30 +118,34 @@ const ALL: &[(&str, &str)] = &[
     ),
 ];
 
-pub(super) fn tools(level: Level) -> Vec<Tool> {
-    let ci = [
-        rust_tests::MAIN_TOOLS,
-        rust_tests::TOOLS,
-        python::TOOLS,
-        clients::TOOLS,
-        conformance::TOOLS,
-        redis_port::TOOLS,
-        dashboard::TOOLS,
-        compatibility::TOOLS,
-        features::TOOLS,
-    ];
-    let more = [
-        redis_port::ALL_LIBRARIES_TOOLS,
-        openstack::TOOLS,
-        newest::TOOLS,
-        packages::TOOLS,
-        torture::NETWORK_TOOLS,
-    ];
-    match level {
-        Level::Test => rust_tests::MAIN_TOOLS.to_vec(),
-        Level::Ci => ci.concat(),
-        Level::All => [ci.concat(), more.concat()].concat(),
-    }
+/// What the commands of these parts would install. Two of them cannot do that at the same time.
+pub(super) fn tools(parts: &[Part]) -> Vec<Tool> {
+    let of_command = |part: &Part| match Vec::from_iter(part.job.name.split(' '))[..] {
+        ["lint", "rust" | "python"] => vec![MICROMAMBA],
+        ["lint", ..] => lint::TOOLS.to_vec(),
+        ["python", ..] => python::TOOLS.to_vec(),
+        ["clients", ..] | ["linearizability"] => clients::TOOLS.to_vec(),
+        ["conformance", ..] => [conformance::TOOLS, clients::TOOLS].concat(),
+        ["compatibility", ..] => [compatibility::TOOLS, clients::TOOLS].concat(),
+        ["redis-port"] => redis_port::TOOLS.to_vec(),
+        ["redis-port", ..] => [redis_port::TOOLS, redis_port::ALL_LIBRARIES_TOOLS].concat(),
+        ["dashboard"] => dashboard::TOOLS.to_vec(),
+        ["features", ..] => features::TOOLS.to_vec(),
+        ["linearizability", ..] => [clients::TOOLS, torture::NETWORK_TOOLS].concat(),
+        ["openstack"] => openstack::TOOLS.to_vec(),
+        ["newest"] => newest::TOOLS.to_vec(),
+        ["packages"] => packages::TOOLS.to_vec(),
+        _ => Vec::new(),
+    };
+    parts.iter().flat_map(of_command).collect()
+}
+
+pub(super) fn rust_tools(level: Level) -> Vec<Tool> {
+    [rust_tests::MAIN_TOOLS, if level == Level::Test { &[] } else { rust_tests::TOOLS }].concat()
+}
+
+pub(super) fn linters() -> Vec<Part> {
+    LINTERS.iter().map(|(name, sources)| part(SideBySide, Job::xtask(name), sources)).collect()
 }
 
 /// The parts that search with seeds which no other turn has.
@@ -136,7 +156,7 @@ pub(super) fn with_new_seeds(level: Level, programs: &[TestProgram], turn: usize
             job.name += " with new seeds";
             parts.push(Part { job, stage: Background, sources: program.sources() });
         };
-        if program.is_simulation() {
+        if program.is_simulation() && level != Level::Test {
             add(simulation(program, first, PLAN_SECONDS));
         } else if program.package == "tenure-core" && program.is_integration_test() {
             for (test, count, _) in rule_searches(level) {
@@ -190,7 +210,6 @@ pub(super) fn others(root: &Path, level: Level) -> Vec<Part> {
     if level == Level::Test {
         return Vec::new();
     }
-    let part = |stage, job, sources: &str| Part { job, stage, sources: sources.to_owned() };
     let long = |job, sources| part(Alone, Job { time_limit: TIME_LIMIT_WITH_ALL, ..job }, sources);
     let mut parts = Vec::from_iter(CI.iter().map(|&(stage, command, sources)| {
         match command.strip_suffix(" [--all]") {
@@ -200,27 +219,28 @@ pub(super) fn others(root: &Path, level: Level) -> Vec<Part> {
             plain => part(stage, Job::xtask(plain.unwrap_or(command)), sources),
         }
     }));
-    let cargo = |name, arguments| Job::cargo(root, name, arguments);
-    let examples = cargo("examples of rustdoc", "test --locked --workspace --doc");
-    parts.push(part(
-        Background,
-        examples,
-        "tenure-cli tenure-test-databases docs/program/library.md",
-    ));
+    let examples = cargo_with_clippy(root, &["test", "--locked", "--workspace", "--doc"]);
+    let sources = "tenure-cli tenure-test-databases docs/program/library.md";
+    parts.push(part(Background, Job::new("examples of rustdoc", examples), sources));
     if level == Level::All {
-        // With the same features as clippy, whose metadata of the dependencies is reused.
+        let cargo =
+            |name, words: &str| Job::new(name, cargo(root, &Vec::from_iter(words.split(' '))));
         let mut rustdoc = cargo("rustdoc", "doc --locked --workspace --no-deps --all-features");
         rustdoc.command.env("RUSTDOCFLAGS", "-Dwarnings");
-        let demo = cargo("program of the demo", "check --locked --no-default-features");
+        let small = cargo("small program", "check --locked --no-default-features");
         let seeds = cargo("all seeds", "test --locked --profile simulation -p tenure-sim --tests");
         parts.extend([
             long(rustdoc, "."),
-            long(demo, "tenure-cli"),
+            long(small, "tenure-cli"),
             long(seeds, "tenure-sim testing/sim/tests"),
         ]);
         parts.extend(ALL.iter().map(|(command, sources)| long(Job::xtask(command), sources)));
     }
     parts
+}
+
+fn part(stage: Stage, job: Job, sources: &str) -> Part {
+    Part { job, stage, sources: sources.to_owned() }
 }
 
 fn rule_searches(level: Level) -> impl Iterator<Item = (&'static str, usize, Level)> {
@@ -263,7 +283,7 @@ mod tests {
     #[test]
     fn backends_are_compared_on_new_cases_only_in_the_full_check() {
         let tests = |level| Vec::from_iter(rule_searches(level).map(|(test, ..)| test));
-        assert_eq!([Level::Test, Level::Ci].map(tests), [["properties"], ["properties"]]);
+        assert_eq!(tests(Level::Ci), ["properties"]);
         assert_eq!(tests(Level::All), ["properties", "both_backends::random"]);
     }
 
@@ -281,8 +301,8 @@ mod tests {
 
     #[test]
     fn change_touches_the_jobs_that_read_it() {
-        let (tree, parts) =
-            (Tree::read_without_packages(&root()).unwrap(), others(&root(), Level::All));
+        let tree = Tree::read_without_packages(&root()).unwrap();
+        let parts = Vec::from_iter(linters().into_iter().chain(others(&root(), Level::All)));
         for source in parts.iter().flat_map(|part| part.sources.split(' ')) {
             let is_crate = tree.crates.iter().any(|it| it.name == source);
             assert!(is_crate || root().join(source).exists(), "{source}");
@@ -304,6 +324,7 @@ mod tests {
             ("crates/store/tests/drivers/main.rs", [false, false, true]),
             ("testing/databases/src/lib.rs", [true, false, true]),
             ("docs/moved/go.md", [false, true, false]),
+            ("docs/design/clients.md", [false, false, false]),
             ("clients/java/pom.xml", [false, false, false]),
         ] {
             assert_eq!([&soak, &go, &store].map(|it| it.contains(path)), expected, "{path}");

@@ -15,7 +15,7 @@ pub(super) struct Passes {
     root: PathBuf,
     directory: PathBuf,
     read_at: SystemTime,
-    tree: Tree,
+    pub(super) tree: Tree,
     jobs: BTreeMap<String, Inputs>,
 }
 
@@ -30,6 +30,10 @@ impl Passes {
 
     pub(super) fn add(&mut self, job: &str, sources: &str) -> &Inputs {
         self.jobs.entry(job.to_owned()).or_insert(Inputs::of(&self.tree, sources))
+    }
+
+    pub(super) fn job_names(&self) -> impl Iterator<Item = &str> {
+        self.jobs.keys().map(String::as_str)
     }
 
     pub(super) fn has_passed(&self, job: &str) -> bool {
@@ -68,7 +72,7 @@ mod tests {
         let mut passes =
             Passes { directory: directory.path().into(), ..Passes::read(&crate::root()).unwrap() };
         passes.add("job", "deny.toml");
-        for (changed, lasts) in [("clippy.toml", true), ("deny.toml", false)] {
+        for (changed, lasts) in [("rustfmt.toml", true), ("deny.toml", false)] {
             passes.record("job", true);
             passes.tree.files.iter_mut().find(|file| file.path == changed).unwrap().digest ^= 1;
             assert_eq!(passes.has_passed("job"), lasts, "{changed}");

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::path::Path;
-use std::process::Command;
 
 use serde_json::Value;
 
-use crate::step::{cargo, read_output};
+use crate::step::{cargo, list_files, read_output};
 
 /// The place of a problem, and how to correct it.
 pub(super) type Finding = String;
@@ -68,13 +67,8 @@ impl Tree {
 }
 
 fn files(root: &Path) -> Result<Vec<File>, String> {
-    let mut git = Command::new("git");
-    git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]).current_dir(root);
-    let listed = read_output(git)?;
-    let paths = listed.split('\0').filter(|path| !path.is_empty());
-    // Git also lists files that are deleted, but not yet in a commit.
-    let present = paths.filter(|path| root.join(path).is_file());
-    present
+    list_files(root)?
+        .iter()
         .map(|path| {
             let content =
                 std::fs::read(root.join(path)).map_err(|error| format!("{path}: {error}"))?;

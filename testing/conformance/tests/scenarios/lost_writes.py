@@ -20,7 +20,6 @@ FALSE_ALARM = "the metric has counted a write that was not lost"
 @rule(
     32,
     finds={"never_compares": NO_NOTICE, "keeps_differences_to_itself": NO_NOTICE, "lists_released_requests": NOT_FREE},
-    takes_turns=False,
 )
 async def restored_copy_loses_a_grant_and_a_release(fixture: Fixture) -> None:
     [node], driver = fixture.cluster.nodes, await fixture.start_driver(TTL)
@@ -45,7 +44,6 @@ async def restored_copy_loses_a_grant_and_a_release(fixture: Fixture) -> None:
     32,
     finds={"ignores_repeat": NO_REPLY, "runs_never_compare": "the run has lost its grant"},
     has_database=True,
-    takes_turns=False,
 )
 async def deleted_records_lose_a_waiter_and_a_run(fixture: Fixture) -> None:
     async def shorten_ttl(plan: Exchange) -> None:

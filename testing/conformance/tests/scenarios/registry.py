@@ -29,8 +29,6 @@ class Scenario:
     is_relayed: bool
     has_database: bool
     has_postgres: bool
-    takes_turns: bool
-    """False: it runs with each client, also with `--turn`."""
 
     @property
     def name(self) -> str:
@@ -50,12 +48,9 @@ def rule(
     is_relayed: bool = False,
     has_database: bool = False,
     has_postgres: bool = False,
-    takes_turns: bool = True,
 ) -> Callable[[Test], Scenario]:
     def register(test: Test) -> Scenario:
-        SCENARIOS.append(
-            Scenario(number, test, finds or {}, nodes, is_relayed, has_database, has_postgres, takes_turns)
-        )
+        SCENARIOS.append(Scenario(number, test, finds or {}, nodes, is_relayed, has_database, has_postgres))
         return SCENARIOS[-1]
 
     return register

@@ -16,7 +16,7 @@ WAITERS = 300
 NAMES = [f"lock{number}" for number in range(6)]
 
 
-@rule(13, finds={"forgotten_release_is_a_loss": FALSE_LOSS}, nodes=2, has_postgres=True, takes_turns=False)
+@rule(13, finds={"forgotten_release_is_a_loss": FALSE_LOSS}, nodes=2, has_postgres=True)
 async def holders_release_together_over_a_slow_database(fixture: Fixture) -> None:
     driver = await start_driver(fixture)
     ids = await hold_permits(driver)
@@ -48,7 +48,7 @@ async def holders_release_together_at_a_locked_row(fixture: Fixture) -> None:
     await expect_released(fixture, driver, ids)
 
 
-@rule(31, finds={"cancels_alone": "too many requests"}, nodes=2, has_postgres=True, takes_turns=False)
+@rule(31, finds={"cancels_alone": "too many requests"}, nodes=2, has_postgres=True)
 async def calls_are_cancelled_together_over_a_slow_database(fixture: Fixture) -> None:
     driver = await start_driver(fixture)
     blockers = [await fixture.cluster.acquire(name) for name in NAMES]
