@@ -13,6 +13,7 @@ use crate::pytest::Pytest;
 use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, Tool};
 use crate::{Outcome, python, rust_tests, soak, torture};
 use baseline::{Baseline, EARLY_BUILD, FORMAT_8_RELEASE, FORMAT_9_RELEASE, RELEASE, SUITE};
+pub(crate) use libraries::is_redundant;
 
 pub(crate) const TOOLS: &[Tool] =
     &[Tool::Program("git", "git"), Tool::Database("postgres"), GO, JDK, MAVEN, NODE, NPM, OPENSSL];
@@ -71,7 +72,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
 
 /// Compiles the drivers and the Rust tests. `ci` does this early, with a low priority.
 fn build(release: &Baseline) -> Outcome {
-    if libraries::has_own_tests(release, "rust")? {
+    if !is_redundant(&release.repository, "rust") {
         rust_workspace::build_tests(release, Extent::Quick)?;
     }
     rust_workspace::build_driver(release)?;
@@ -86,10 +87,6 @@ fn run_parts(root: &Path, names: &[&str], extent: Extent) -> Outcome {
         for commit in if extent == Extent::All { part.baselines } else { &[RELEASE] } {
             let baseline = Baseline::find(root, commit)?;
             let title = format!("compatibility {} with {}", part.name, baseline.name());
-            if extent == Extent::Quick && !libraries::has_own_tests(&baseline, part.name)? {
-                println!("{title}: not run, because the present tests contain the old ones");
-                continue;
-            }
             println!("{title}");
             failures
                 .extend((part.check)(&baseline, extent).err().map(|why| format!("{title}: {why}")));

@@ -67,7 +67,7 @@ usage: cargo xtask COMMAND
   linearizability [--all]   test the checker of histories; --all also runs it on real nodes, with and without injected bugs
   compatibility [--all] [PART...]
                             run the last release's drivers and tests with the present server and libraries; needs the git history;
-                            --all adds its unchanged and slow tests, the Rust interface, output, data, mixed clusters and earlier releases
+                            --all adds its slow tests, the Rust interface, output, data, mixed clusters and earlier releases
   compatibility build       only compile the last release's drivers and Rust tests
   features [build]          use the Rust libraries in a program that enables awkward features of their dependencies; or only build it
   openstack                 run the recipes for OpenStack in its own programs

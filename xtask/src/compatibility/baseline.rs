@@ -56,12 +56,6 @@ impl Baseline {
         once::make(&path, inputs, make).map(|()| path)
     }
 
-    /// Whether the working tree has removed or changed a line of the files that match these patterns.
-    pub(super) fn has_lost_lines(&self, patterns: &[&str]) -> Result<bool, String> {
-        let diff = ["diff", "--numstat", "--no-renames", self.commit, "--"];
-        Ok(has_removed_lines(&git(&self.repository, &[&diff, patterns].concat())?))
-    }
-
     /// Changes with each change in `testing/compatibility`, and with the versions of its tools.
     pub(super) fn suite_digest(&self) -> Result<String, String> {
         let suite = self.repository.join(SUITE);
@@ -113,11 +107,6 @@ pub(super) fn write(path: &Path, text: &str) -> Outcome {
     fs::write(path, text).map_err(at(path))
 }
 
-/// Reads the output of `git diff --numstat`.
-fn has_removed_lines(numbers: &str) -> bool {
-    numbers.lines().any(|line| line.split('\t').nth(1) != Some("0"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,11 +116,5 @@ mod tests {
         let copy = tempfile::tempdir().unwrap();
         let error = Baseline::find(copy.path(), RELEASE).err().unwrap();
         assert!(error.contains("git fetch --unshallow"));
-    }
-
-    #[test]
-    fn only_removed_or_changed_lines_count() {
-        let has_lost = |numbers| has_removed_lines(&format!("7\t0\tlonger\n{numbers}\tother\n"));
-        assert_eq!(["1\t0", "1\t1", "0\t10", "-\t-"].map(has_lost), [false, true, true, true]);
     }
 }

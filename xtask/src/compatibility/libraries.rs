@@ -4,11 +4,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::baseline::{Baseline, EARLY_BUILD};
+use super::baseline::{Baseline, EARLY_BUILD, RELEASE};
 use super::deselected::{EARLY_PYTHON_TESTS, REFUSED_PREFIX, UNSHARED_ACQUIRES};
 use super::{Extent, install_suite};
 use crate::step::{
-    at, list_files, program_path, read_output, remove_directory, run_command, shell,
+    at, git, list_files, program_path, read_output, remove_directory, run_command, shell,
 };
 use crate::{Outcome, python, tools};
 
@@ -32,14 +32,15 @@ const JAVA: Library =
 const SLOW_PYTHON_TESTS: [&str; 7] =
     ["dragonflow", "frameworks", "interrupts", "package", "*recipes", "rowlock*", "tooz"];
 
-/// False for a library whose present tests have every line of the old ones, which would then only run twice.
-pub(super) fn has_own_tests(baseline: &Baseline, part: &str) -> Result<bool, String> {
+/// Whether a part is for a library whose present tests have every line of those of the last release.
+pub(crate) fn is_redundant(root: &Path, part: &str) -> bool {
     let library = [RUST, PYTHON, GO, TYPESCRIPT, JAVA].into_iter().find(|it| it.language == part);
-    let Some(Library { directory, tests, .. }) = library else { return Ok(true) };
+    let Some(Library { directory, tests, .. }) = library else { return false };
     // The quick tests of other languages run no example of a page.
     let page = (part == PYTHON.language).then_some("docs/program/python.md");
     let tests = format!("{directory}/{tests}");
-    baseline.has_lost_lines(&[&[tests.as_str()], page.as_slice()].concat())
+    let diff = ["diff", "--numstat", "--no-renames", RELEASE, "--", &tests];
+    git(root, &[&diff, page.as_slice()].concat()).is_ok_and(|it| has_only_additions(&it))
 }
 
 /// A copy of the baseline without the private tests of a library.
@@ -144,4 +145,18 @@ fn find(directory: &Path, expression: &[&str]) -> Result<String, String> {
 fn run_in(directory: &Path, mut tests: Command) -> Outcome {
     tests.env("TENURE_BIN", program_path("debug", "tenure")).current_dir(directory);
     run_command(tests)
+}
+
+/// Reads the output of `git diff --numstat`.
+fn has_only_additions(numbers: &str) -> bool {
+    numbers.lines().all(|line| line.split('\t').nth(1) == Some("0"))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn removed_line_or_changed_binary_file_is_no_addition() {
+        let diffs = ["", "7\t0\ta\n", "7\t0\ta\n0\t10\tb\n", "-\t-\ta\n"];
+        assert_eq!(diffs.map(super::has_only_additions), [true, true, false, false]);
+    }
 }

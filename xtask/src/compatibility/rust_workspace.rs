@@ -11,13 +11,12 @@ use std::process::Command;
 use super::baseline::{Baseline, read, write};
 use super::{Extent, drivers, libraries};
 use crate::step::{at, cargo_with_clippy, program_path, remove_directory};
-use crate::{Outcome, once, rust_tests, tools};
+use crate::{Outcome, rust_tests, tools};
 
 /// The directories of the workspace's members.
 const LINKED: [&str; 3] = ["crates", "testing", "xtask"];
 /// The manifests in `testing/compatibility/rust`.
 const ADDED: [&str; 2] = ["driver", "tests"];
-const WORKSPACE: &str = "workspace";
 
 /// Most tests wait for much of their time.
 const TEST_THREADS: &str = "--test-threads=8";
@@ -48,7 +47,6 @@ pub(super) fn build_tests(baseline: &Baseline, extent: Extent) -> Result<PathBuf
 /// Returns the one program that the options select.
 fn build(baseline: &Baseline, options: &[&str]) -> Result<PathBuf, String> {
     drivers::extract(baseline)?;
-    let _lock = once::lock(&baseline.directory.join(WORKSPACE))?;
     let mut build =
         cargo_with_clippy(&create(baseline)?, &["build", "--profile=test", "--workspace"]);
     build.args(options).arg("--target-dir").arg(program_path("", ""));
@@ -57,21 +55,25 @@ fn build(baseline: &Baseline, options: &[&str]) -> Result<PathBuf, String> {
     program.map(PathBuf::from).ok_or_else(|| "cargo has built no program".to_owned())
 }
 
+/// Keeps an unchanged workspace, because clippy compiles again after each write of its manifest.
 fn create(baseline: &Baseline) -> Result<PathBuf, String> {
-    let (root, workspace) = (&baseline.repository, baseline.directory.join(WORKSPACE));
-    remove_directory(&workspace)?;
-    for name in ADDED {
-        let (member, manifest) =
-            (workspace.join(name), format!("testing/compatibility/rust/{name}.toml"));
-        fs::create_dir_all(&member).map_err(at(&member))?;
-        write(&member.join("Cargo.toml"), &read(&root.join(manifest))?)?;
-    }
-    for name in LINKED {
-        symlink(root.join(name), workspace.join(name)).map_err(at(&workspace))?;
-    }
-    write(&workspace.join("Cargo.lock"), &read(&root.join("Cargo.lock"))?)?;
-    write(&workspace.join("Cargo.toml"), &adapt_manifest(&read(&root.join("Cargo.toml"))?))?;
-    Ok(workspace)
+    let root = &baseline.repository;
+    let manifest = adapt_manifest(&read(&root.join("Cargo.toml"))?);
+    let lock_file = read(&root.join("Cargo.lock"))?;
+    let inputs = format!("{} {manifest} {lock_file} {}", root.display(), baseline.suite_digest()?);
+    baseline.make_once("workspace", &inputs, |workspace| {
+        remove_directory(workspace)?;
+        for name in ADDED {
+            let original = root.join(format!("testing/compatibility/rust/{name}.toml"));
+            fs::create_dir_all(workspace.join(name)).map_err(at(workspace))?;
+            write(&workspace.join(name).join("Cargo.toml"), &read(&original)?)?;
+        }
+        for name in LINKED {
+            symlink(root.join(name), workspace.join(name)).map_err(at(workspace))?;
+        }
+        write(&workspace.join("Cargo.lock"), &lock_file)?;
+        write(&workspace.join("Cargo.toml"), &manifest)
+    })
 }
 
 /// Adds the members. The baseline's `tenure-core` is not optimised, because a client runs little of it.

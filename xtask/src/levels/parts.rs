@@ -219,6 +219,10 @@ pub(super) fn others(root: &Path, level: Level) -> Vec<Part> {
             plain => part(stage, Job::xtask(plain.unwrap_or(command)), sources),
         }
     }));
+    parts.retain(|part| {
+        let library = part.job.name.strip_prefix("compatibility ");
+        !library.is_some_and(|library| compatibility::is_redundant(root, library))
+    });
     let examples = cargo_with_clippy(root, &["test", "--locked", "--workspace", "--doc"]);
     let sources = "tenure-cli tenure-test-databases docs/program/library.md";
     parts.push(part(Background, Job::new("examples of rustdoc", examples), sources));
