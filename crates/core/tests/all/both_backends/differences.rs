@@ -21,6 +21,8 @@ pub(super) struct Differences {
     resized: BTreeSet<LockName>,
     /// Those that have requested several locks at once.
     owners_of_several: BTreeSet<RequestKey>,
+    /// The requests that have named no outer lock. No client adds one when it repeats a request.
+    not_nested: BTreeSet<RequestId>,
 }
 
 impl Differences {
@@ -124,6 +126,10 @@ impl Differences {
         self.claim(&acquire.request, names_of(acquire))?;
         if acquire.wants.len() > 1 {
             self.owners_of_several.extend(acquire.owner_hash());
+            // A database would take each part for the start of a job: see "Earlier clients" in `docs/design/jobs.md`.
+            if acquire.attributes.purpose == Some(Purpose::Job) {
+                acquire.at_least = Duration::ZERO;
+            }
             // 1: a semaphore forgets its new size while no request is in its queue.
             if !self.resized.is_disjoint(&names_of(acquire))
                 || may_be_refused_later(machine, acquire)
@@ -133,6 +139,12 @@ impl Differences {
         }
         if !is_link_stored_alike(machine, acquire) {
             acquire.under = None;
+        }
+        if let RequestName::Client(id) = &acquire.request
+            && (acquire.under.is_none() || self.not_nested.contains(id))
+        {
+            acquire.under = None;
+            self.not_nested.insert(id.clone());
         }
         Some(())
     }
@@ -196,6 +208,12 @@ pub(super) fn as_from_database(
         {
             one.clone_from(other)
         }
+        // 1: the request is repeated after the release of one of its locks.
+        (Command::Acquire(it), Answer::Granted(rest), Answer::Refused(other))
+            if rest.locks.len() < it.wants.len() && is_finished(other) =>
+        {
+            return database.clone();
+        }
         // 6
         (_, Answer::Refused(one), Answer::Refused(other)) if is_vague(one) || is_vague(other) => {
             one.clone_from(other)
@@ -207,7 +225,7 @@ pub(super) fn as_from_database(
 
 /// 6: a server knows only from the record why another server has ended a wait.
 pub(super) fn has_other_reason(built_in: &Settled, database: &Settled) -> bool {
-    use Refusal::{CapacityMismatch, RequestFinished, TimedOut};
+    use Refusal::{CapacityMismatch, Held, RequestFinished, TimedOut};
     let (Settled::Refused(one), Settled::Refused(other)) = (built_in, database) else {
         return false;
     };
@@ -217,6 +235,8 @@ pub(super) fn has_other_reason(built_in: &Settled, database: &Settled) -> bool {
         }
         (CapacityMismatch { .. }, RequestFinished { .. }) => true,
         (RequestFinished { .. } | CapacityMismatch { .. }, TimedOut(_)) => true,
+        // No time was left to wait for the next of several locks.
+        (TimedOut(_), Held(_)) => true,
         _ => false,
     }
 }

@@ -16,6 +16,12 @@ pub(super) enum Extended {
 pub(super) fn extended_by(machine: &Machine, command: &Command, answer: &Answer) -> Vec<Extended> {
     let lease = match command {
         Command::Convert(it) => Some(it.lease),
+        // A database renews the grant with this request ID before it finds that the request is another one.
+        Command::Acquire(it)
+            if let (RequestName::Client(id), Answer::Refused(_)) = (&it.request, answer) =>
+        {
+            lease_of_request(machine, id)
+        }
         _ => grant_of(answer).and_then(|it| Some(it.lease?.hash())),
     };
     let session = match answer {
@@ -29,6 +35,12 @@ pub(super) fn renewal(lease: [u8; 32]) -> Command {
     let caller = Caller::new(KeyName::new("local").expect("valid key name"));
     let (target, (name, ttl, note, attributes)) = (Target::Lease(lease), Default::default());
     Command::Renew(Renew { caller, target, name, ttl, note, attributes }.into())
+}
+
+fn lease_of_request(machine: &Machine, request: &RequestId) -> Option<[u8; 32]> {
+    let state = RecordState::of(machine);
+    let mut grants = state.ids().filter_map(|id| machine.granted_to(id));
+    Some(grants.find(|grant| grant.request == *request)?.lease?.hash())
 }
 
 fn session_of_command(machine: &Machine, command: &Command) -> Option<SessionId> {
