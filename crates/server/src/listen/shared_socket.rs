@@ -6,12 +6,19 @@ use std::pin::Pin;
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
-use futures::FutureExt;
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::retry_on_intr;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
 use super::monitored_stream::Duplex;
+
+/// How `poll` reports that the other side has stopped sending.
+const CLOSED: PollFlags = cfg_select! {
+    target_os = "linux" => PollFlags::RDHUP,
+    _ => PollFlags::HUP,
+};
 
 pub(super) enum IncomingStream {
     Tcp(TcpStream, SocketAddr),
@@ -44,14 +51,16 @@ impl SharedSocket {
 }
 
 impl SocketObserver {
-    /// Whether the client has closed its side, by the events that the runtime has received. Makes no system call.
+    /// Whether the client has closed its side. Asks the kernel, because after a stall a task can run before the runtime
+    /// has fetched new events.
     pub(super) fn has_ended(&self) -> bool {
         let Some(socket) = self.0.upgrade() else { return true };
-        let events = match &*socket.lock() {
-            IncomingStream::Tcp(stream, _) => stream.ready(Interest::READABLE).now_or_never(),
-            IncomingStream::Unix(stream) => stream.ready(Interest::READABLE).now_or_never(),
-        };
-        events.is_some_and(|events| events.map_or(true, |events| events.is_read_closed()))
+        let socket = socket.lock();
+        let mut polled = [match &*socket {
+            IncomingStream::Tcp(stream, _) => PollFd::new(stream, CLOSED),
+            IncomingStream::Unix(stream) => PollFd::new(stream, CLOSED),
+        }];
+        retry_on_intr(|| poll(&mut polled, Some(&Timespec::default()))) != Ok(0)
     }
 }
 
@@ -92,5 +101,25 @@ impl AsyncWrite for SharedSocket {
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.with_stream(|stream| stream.poll_shutdown(context))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+    use std::net::Shutdown;
+
+    use super::*;
+
+    /// The test never yields, so the runtime fetches no events.
+    #[tokio::test]
+    async fn end_is_seen_behind_unread_bytes_and_before_the_runtime_knows_it() {
+        let (client, server) = UnixStream::pair().unwrap();
+        let mut client = client.into_std().unwrap();
+        let socket = SharedSocket::new(IncomingStream::Unix(server));
+        client.write_all(b"DEL job").unwrap();
+        assert!(!socket.observer().has_ended());
+        client.shutdown(Shutdown::Write).unwrap();
+        assert!(socket.observer().has_ended());
     }
 }
