@@ -113,9 +113,8 @@ fn upgrade(baseline: &Baseline, _: Extent) -> Outcome {
 fn install_suite(baseline: &Baseline) -> Result<Pytest, String> {
     let root = &baseline.repository;
     let suite = python::suite(root, SUITE)?;
-    Baseline::find(root, RELEASE)?.make_once("suite", &baseline.suite_digest()?, |_| {
-        suite.check_types()?;
-        suite.test("public_tests/tests.py", &[])
+    Baseline::find(root, RELEASE)?.make_once("suite", &baseline.suite_digest()?, |done| {
+        suite.test("public_tests/tests.py", &[]).and_then(|()| baseline::write(done, ""))
     })?;
     Ok(suite)
 }

@@ -11,6 +11,7 @@ use std::time::Instant;
 use crate::jobs::{Runner, print_times};
 use crate::rust_tests::{self, processors};
 use crate::tidy::Tree;
+use crate::tools::Tool;
 use crate::{Outcome, scratch, tools, turn};
 use inputs::Inputs;
 use parts::{Part, Stage};
@@ -49,7 +50,7 @@ pub(crate) fn test(root: &Path) -> Outcome {
     Ok(())
 }
 
-/// Runs the linters, and then a level with the build of the whole workspace. Installs and builds only if a job needs it.
+/// Runs the linters, and then a level with the build of the whole workspace.
 /// Arguments: `[--all] [--since COMMIT] [--continue] [NAME…]`.
 pub(crate) fn run(root: &Path, level: Level, arguments: &[&str]) -> Outcome {
     let started = Instant::now();
@@ -63,30 +64,32 @@ pub(crate) fn run(root: &Path, level: Level, arguments: &[&str]) -> Outcome {
 
     let mut parts = selection.choose(parts::others(root, level), &mut passes);
     let touches_rust = selection.touches_rust(&passes.tree);
-    if touches_rust || !parts.is_empty() {
-        let rust_tools = if touches_rust { parts::rust_tools(level) } else { Vec::new() };
-        tools::provide(&[parts::tools(&parts), rust_tools].concat())?;
-        let programs = rust_tests::build(root)?;
-        parts.extend(selection.choose(parts::with_new_seeds(level, &programs, turn), &mut passes));
-        parts.splice(..0, selection.choose(parts::rust(level, programs, turn)?, &mut passes));
-        let known = Vec::from_iter(passes.job_names()).join("\n  ");
-        if let Some(name) = selection.names.iter().find(|name| !known.contains(*name)) {
-            return Err(format!("no job has `{name}` in its name:\n  {known}"));
-        }
-        println!("{}={turn} chooses the seeds and the costly tests.", turn::VARIABLE);
-        for part in &mut parts {
-            part.job.command.env(turn::VARIABLE, turn.to_string());
-        }
-        run_parts(level, parts, started, |job, has_passed| passes.record(job, has_passed))?;
+    if parts.is_empty() && !touches_rust {
+        println!("\nNo test has to run for this change.");
+        return Ok(());
     }
+    let rust_tools = if touches_rust { parts::rust_tools(level) } else { Vec::new() };
+    tools::provide(&[parts::tools(&parts), rust_tools].concat())?;
+    let programs = rust_tests::build(root)?;
+    parts.extend(selection.choose(parts::with_new_seeds(level, &programs, turn), &mut passes));
+    parts.splice(..0, selection.choose(parts::rust(level, programs, turn)?, &mut passes));
+    let known = Vec::from_iter(passes.job_names()).join("\n  ");
+    if let Some(name) = selection.names.iter().find(|name| !known.contains(*name)) {
+        return Err(format!("no job has `{name}` in its name:\n  {known}"));
+    }
+    println!("{}={turn} chooses the seeds and the costly tests.", turn::VARIABLE);
+    for part in &mut parts {
+        part.job.command.env(turn::VARIABLE, turn.to_string());
+    }
+    run_parts(level, parts, started, |job, has_passed| passes.record(job, has_passed))?;
     println!("\nNo job failed.");
     Ok(())
 }
 
-/// Installs what `ci` needs.
+/// Installs what `ci` and `.ci/pin` need.
 pub(crate) fn provide_tools(root: &Path) -> Outcome {
     let others = parts::tools(&parts::others(root, Level::Ci));
-    tools::provide(&[others, parts::rust_tools(Level::Ci)].concat())
+    tools::provide(&[others, parts::rust_tools(Level::Ci), vec![Tool::PythonVenv]].concat())
 }
 
 fn run_parts(

@@ -21,7 +21,8 @@ const TEST_FEATURES: [&str; 4] = ["simulated", "simulation", "injected-bugs", "s
 pub(crate) const TOOLS: &[Tool] = &[GO, JDK, MAVEN, MICROMAMBA, NODE, NPM];
 const PARTS: [&str; 6] = ["rust", "python", "go", "typescript", "java", "dashboard"];
 
-const GOFMT: &str = "gofmt -d clients/go testing/linearizability | diff /dev/null -";
+/// Since Go 1.26, it fails if there is a difference.
+const GOFMT: &str = "gofmt -d clients/go testing/linearizability";
 const BIOME: &str = "npm ci --ignore-scripts --no-audit --no-fund && node_modules/.bin/biome ci --error-on-warnings";
 const SPOTLESS: &str = "mvn --batch-mode --no-transfer-progress -Plint spotless:check";
 

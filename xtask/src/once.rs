@@ -5,11 +5,11 @@ use std::path::Path;
 
 use crate::step::{Outcome, at};
 
-/// Calls `make` with the path, unless that has succeeded before for the same `inputs`. Other processes wait meanwhile.
+/// Calls `make` to create the path, unless it exists and was made from the same `inputs`. Other processes wait meanwhile.
 pub(crate) fn make(path: &Path, inputs: &str, make: impl FnOnce(&Path) -> Outcome) -> Outcome {
     let _lock = lock(path)?;
     let stamp = path.with_added_extension("made");
-    if fs::read_to_string(&stamp).ok().as_deref() != Some(inputs) {
+    if !path.exists() || fs::read_to_string(&stamp).ok().as_deref() != Some(inputs) {
         fs::write(&stamp, "unfinished").map_err(at(&stamp))?;
         make(path)?;
         fs::write(&stamp, inputs).map_err(at(&stamp))?;
@@ -35,7 +35,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let is_made = |inputs, outcome: Outcome| {
             let mut is_made = false;
-            drop(make(&directory.path().join("a"), inputs, |_| {
+            drop(make(&directory.path().join("a"), inputs, |path| {
+                fs::write(path, "").unwrap();
                 is_made = true;
                 outcome
             }));

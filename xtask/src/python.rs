@@ -63,7 +63,7 @@ pub(crate) fn suite(root: &Path, directory: &str) -> Result<Pytest, String> {
 fn install(root: &Path, version: &str) -> Result<Pytest, String> {
     let environment = program_path("python", without_patch(version));
     let package = Pytest { directory: root.join("python"), environment };
-    let inputs = format!("{} {PROJECT} {}", root.display(), pins::TEXT);
+    let inputs = format!("{} {version} {PROJECT} {}", root.display(), pins::TEXT);
     once::make(&package.environment, &inputs, |_| {
         package.create_environment(&find_interpreter(version)?)?;
         let mut install = package.module(&PIP_INSTALL);

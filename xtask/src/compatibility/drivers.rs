@@ -11,6 +11,7 @@ use crate::{Outcome, clients, turn};
 /// Runs each scenario with one of the clients. With [`Extent::All`], each with all, and those of the command line.
 pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
     let suite = install_suite(baseline)?;
+    suite.check_types()?;
     let tests = build(baseline)?.join("testing/conformance/tests");
     let mut pytest = suite.module(&["pytest", "-m", "not self_test"]);
     pytest.env("TENURE_RUST_DRIVER", rust_workspace::build_driver(baseline)?).current_dir(&tests);
@@ -25,8 +26,9 @@ pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
 /// Builds the drivers but Rust's, once. Returns the source in which they are.
 pub(super) fn build(baseline: &Baseline) -> Result<PathBuf, String> {
     let source = extract(baseline)?;
-    baseline.make_once("built-drivers", "", |_| {
-        CLIENTS.iter().try_for_each(|client| clients::build_driver(&source, client))
+    baseline.make_once("built-drivers", "", |done| {
+        CLIENTS.iter().try_for_each(|client| clients::build_driver(&source, client))?;
+        write(done, "")
     })?;
     Ok(source)
 }

@@ -32,15 +32,15 @@ const JAVA: Library =
 const SLOW_PYTHON_TESTS: [&str; 7] =
     ["dragonflow", "frameworks", "interrupts", "package", "*recipes", "rowlock*", "tooz"];
 
-/// Whether a part is for a library whose present tests have every line of those of the last release.
+/// Whether a part is for a library that still has each test file of the last release, unchanged.
 pub(crate) fn is_redundant(root: &Path, part: &str) -> bool {
     let library = [RUST, PYTHON, GO, TYPESCRIPT, JAVA].into_iter().find(|it| it.language == part);
     let Some(Library { directory, tests, .. }) = library else { return false };
     // The quick tests of other languages run no example of a page.
     let page = (part == PYTHON.language).then_some("docs/program/python.md");
     let tests = format!("{directory}/{tests}");
-    let diff = ["diff", "--numstat", "--no-renames", RELEASE, "--", &tests];
-    git(root, &[&diff, page.as_slice()].concat()).is_ok_and(|it| has_only_additions(&it))
+    let diff = ["diff", "--quiet", "--diff-filter=MD", "--no-renames", RELEASE, "--", &tests];
+    git(root, &[&diff, page.as_slice()].concat()).is_ok()
 }
 
 /// A copy of the baseline without the private tests of a library.
@@ -145,18 +145,4 @@ fn find(directory: &Path, expression: &[&str]) -> Result<String, String> {
 fn run_in(directory: &Path, mut tests: Command) -> Outcome {
     tests.env("TENURE_BIN", program_path("debug", "tenure")).current_dir(directory);
     run_command(tests)
-}
-
-/// Reads the output of `git diff --numstat`.
-fn has_only_additions(numbers: &str) -> bool {
-    numbers.lines().all(|line| line.split('\t').nth(1) == Some("0"))
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn removed_line_or_changed_binary_file_is_no_addition() {
-        let diffs = ["", "7\t0\ta\n", "7\t0\ta\n0\t10\tb\n", "-\t-\ta\n"];
-        assert_eq!(diffs.map(super::has_only_additions), [true, true, false, false]);
-    }
 }

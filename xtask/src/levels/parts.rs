@@ -74,18 +74,18 @@ const LINTERS: &[(&str, &str)] = &[
 #[rustfmt::skip]
 const CI: &[(Stage, &str, &str)] = &[
     (SideBySide, "python [--all]", "tenure-cli python testing/harness"),
+    (SideBySide, "clients java", "tenure-cli clients/java"),
     (SideBySide, "conformance go", "tenure-cli testing/conformance testing/harness clients/go"),
-    (SideBySide, "conformance typescript", "tenure-cli testing/conformance testing/harness clients/typescript"),
     (SideBySide, "dashboard", "tenure-cli crates/server/dashboard"),
-    (SideBySide, "conformance java", "tenure-cli testing/conformance testing/harness clients/java"),
+    (SideBySide, "conformance typescript", "tenure-cli testing/conformance testing/harness clients/typescript"),
     (SideBySide, "clients go", "tenure-cli clients/go"),
     (SideBySide, "conformance python", "tenure-cli testing/conformance testing/harness python/src"),
-    (SideBySide, "clients typescript", "tenure-cli clients/typescript"),
-    (SideBySide, "clients java", "tenure-cli clients/java"),
     (SideBySide, "redis-port [--all]", "tenure-cli testing/redis-port testing/conformance/tests testing/harness testing/linearizability"),
     (SideBySide, "conformance rust", "tenure-cli testing/conformance testing/harness"),
+    (SideBySide, "clients typescript", "tenure-cli clients/typescript"),
+    (SideBySide, "conformance java", "tenure-cli testing/conformance testing/harness clients/java"),
     // Late, because these wait for the builds in the background.
-    (SideBySide, "compatibility drivers [--all]", "tenure-cli testing/compatibility"),
+    (SideBySide, "compatibility drivers [--all]", "tenure-cli testing/compatibility testing/harness"),
     (SideBySide, "conformance command-line", "tenure-cli testing/conformance testing/harness"),
     (SideBySide, "compatibility python [--all]", "tenure-cli testing/compatibility testing/harness python"),
     (SideBySide, "compatibility java [--all]", "tenure-cli testing/compatibility clients/java"),
