@@ -46,20 +46,20 @@ pub(crate) const TOOLS: &[Tool] = &[
 const SIMULATION: &str = "tenure-sim";
 
 /// `cargo xtask test` builds the integration tests of these packages, without their default features.
-pub(crate) const QUICK_PACKAGES: [&str; 8] = [
+pub(crate) const QUICK_PACKAGES: [&str; 7] = [
     "tenure",
     "tenure-api",
     "tenure-cli",
     "tenure-core",
-    "tenure-database",
     "tenure-log",
     "tenure-server",
     SIMULATION,
 ];
 
-/// Tests that are left to `ci`. One needs more than the 4,096 open files that some systems allow. The others repeat all
-/// tests of the routes.
-const LEFT_TO_CI: [&str; 2] = ["::ten_thousand_idle_connections", "routes::transports::"];
+/// Tests that are left to `ci`. One needs more than the 4,096 open files that some systems allow. The others repeat the
+/// tests of the routes over each transport, and those of the rules with the database backend.
+const LEFT_TO_CI: [&str; 3] =
+    ["::ten_thousand_idle_connections", "routes::transports::", "both_backends::"];
 
 /// How many tests of a program run at once, for each processor. Most wait for much of their time.
 const TESTS_PER_PROCESSOR: usize = 2;
