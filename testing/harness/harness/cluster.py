@@ -48,6 +48,8 @@ class Node(Server):
         """Its connections stay open and new ones are accepted, but nothing is answered."""
         self._begin_fault("is silent")
         self.process.send_signal(signal.SIGSTOP)
+        # Its threads can run for a moment after the signal.
+        os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
 
     def cut_off(self) -> None:
         """Clients reach it, but its traffic with other nodes is lost."""

@@ -7,6 +7,10 @@ pub(super) const REFUSED_PREFIX: &str = r#"/TENURE_URL.*?prefix=.*, \("?prefix="
 /// A script for `sed`. A Rust test counts the connections of 50 acquires, which share one call unless they may not wait.
 pub(super) const UNSHARED_ACQUIRES: &str = r#"/one.lock.*"b\/{lock}"/s/\.acquire/.try_acquire/"#;
 
+/// A shell script. The harness of 0.5.0 and earlier can copy a node's files before SIGSTOP has stopped all its threads.
+pub(super) const AWAIT_STOP: &str = "find testing -name cluster.py -exec sed -i \
+    's/self.process.send_signal(signal.SIGSTOP)/&; os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WNOWAIT)/' {} +";
+
 /// Python tests of the early build that do not apply, each with the reason.
 pub(super) const EARLY_PYTHON_TESTS: &[(&str, &str)] = &[
     (
