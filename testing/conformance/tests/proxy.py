@@ -57,6 +57,11 @@ class Proxy:
         log("suite", "all traffic stops")
         self.is_forwarding.clear()
 
+    def silence_connections(self) -> None:
+        """Those that are open. New ones work."""
+        for connection in self.connections:
+            connection.silence()
+
     def close_connections(self) -> None:
         log("suite", "all connections are closed")
         for connection in self.connections:
@@ -94,6 +99,8 @@ class Connection:
         self.is_closed = False
         self._proxy, self._nodes, self._from_client, self._to_client = proxy, nodes, reader, writer
         self._number = len(proxy.connections) + 1
+        self._is_passing = asyncio.Event()
+        self._is_passing.set()
         self._to_nodes: dict[Node, asyncio.StreamWriter] = {}
         self._unanswered: list[Exchange] = []
         self._by_id: dict[int, Exchange] = {}
@@ -106,10 +113,17 @@ class Connection:
                 reader, self._to_nodes[node] = await asyncio.open_connection("127.0.0.1", node.port)
                 opened.callback(self._to_nodes[node].close)
                 readers.append(reader)
-            await relay.run_until_first_ends(self._forward_requests(), *map(self._forward_responses, readers))
+            with contextlib.suppress(*wire.DISCONNECTED):
+                await relay.run_until_first_ends(self._forward_requests(), *map(self._forward_responses, readers))
+            await self._is_passing.wait()
         self.is_closed = True
         await self._proxy.is_forwarding.wait()
         self._log("closed")
+
+    def silence(self) -> None:
+        """Nothing passes any more, not even its end, as after a firewall has forgotten it."""
+        self._log("falls silent")
+        self._is_passing.clear()
 
     def close(self) -> None:
         if not self._to_client.is_closing():
@@ -245,6 +259,7 @@ class Connection:
 
     async def _write(self, writer: asyncio.StreamWriter, data: bytes) -> None:
         await self._proxy.is_forwarding.wait()
+        await self._is_passing.wait()
         if not writer.is_closing():
             writer.write(data)
 

@@ -11,6 +11,15 @@ from fixture import Fixture, run
 from harness.cluster import Node
 from harness.servers import PROGRAM
 from harness.waiting import LIMIT
+from scenarios.one_fault import (
+    SERVED_MAX,
+    PassingFault,
+    allow_for_busy_machine,
+    inject_at_keep_alive,
+    restart,
+    silence,
+    stall,
+)
 from scenarios.steps import MOVE_MAX, OUTAGE
 
 DEFAULT_TTL = 15.0
@@ -28,6 +37,20 @@ def test_commands_behind_one_address_outlast_a_bad_node(fault: Callable[[Node], 
         await expect_success(holders, after=DEFAULT_TTL)
 
     run(test, [PROGRAM], is_relayed=True)
+
+
+@pytest.mark.parametrize("fault", [silence, stall, restart])
+def test_command_outlasts_one_fault(fault: PassingFault) -> None:
+    async def test(fixture: Fixture) -> None:
+        url = await fixture.one_address()
+        allow_for_busy_machine(fixture)
+        holder = await start(fixture, url, "lock", "a")
+        await expect_start(holder)
+        await inject_at_keep_alive(fixture, fault)
+        await expect_start(await start(fixture, url, "lock", "new"), SERVED_MAX)
+        await expect_success([holder], after=DEFAULT_TTL)
+
+    run(test, [PROGRAM], nodes=1)
 
 
 def test_commands_outlast_two_silent_nodes_of_five() -> None:
