@@ -10,6 +10,9 @@ import (
 // earlyNoticeAgeMax is far more than the time limit of a response with a grant.
 const earlyNoticeAgeMax = time.Minute
 
+// waitDelayMax is how long after its hold the session's wait has until the client sends another.
+const waitDelayMax = time.Second
+
 // An earlyNotice is about a grant that the client does not know, because it may still be on its way.
 type earlyNotice struct {
 	isLost bool
@@ -42,12 +45,9 @@ func (s *session) nextCursor() string {
 // recalls, and keeps the waiters present.
 func (s *session) followNews(cursor string) {
 	for failures := 0; cursor != ""; cursor = s.nextCursor() {
-		var news wire.News
-		body := wire.Wait{Session: s.secret, After: cursor, Hold: wire.SecondsOf(holdMax)}
-		err := s.client.transport.send(s.ctx, call{kind: heldCall, path: s.path + "/wait", body: body}, &news)
+		err := s.poll(cursor)
 		switch {
 		case err == nil:
-			s.applyNews(&news)
 			failures = 0
 		case isRouteUnknown(err):
 			s.useOlderRoutes()
@@ -57,6 +57,27 @@ func (s *session) followNews(cursor string) {
 			backOff(s.ctx, failures, err)
 			failures++
 		}
+	}
+}
+
+// poll applies the news of one wait. It also returns nil if that is late. The wait then goes on, because its server may
+// only be slow.
+func (s *session) poll(cursor string) error {
+	ended := make(chan error, 1)
+	go func() {
+		var news wire.News
+		body := wire.Wait{Session: s.secret, After: cursor, Hold: wire.SecondsOf(holdMax)}
+		err := s.client.transport.send(s.ctx, call{kind: heldCall, path: s.path + "/wait", body: body}, &news)
+		if err == nil {
+			s.applyNews(&news)
+		}
+		ended <- err
+	}()
+	select {
+	case err := <-ended:
+		return err
+	case <-time.After(holdMax + waitDelayMax):
+		return nil
 	}
 }
 

@@ -1,11 +1,13 @@
 import { now } from "./clock.js";
 import { retryDelayMs } from "./servers.js";
 import type { Session } from "./session.js";
-import { detach, Mailbox, pause } from "./waiting.js";
-import { calls, lacksRoute, type News, type Outcome } from "./wire.js";
+import { after, detach, Mailbox, pause } from "./waiting.js";
+import { calls, HOLD_MS, lacksRoute, type News, type Outcome } from "./wire.js";
 
 /** How long a key may be refused before the waiters are told, because its file may be replaced late. */
 const REFUSAL_MAX_MS = 10_000;
+/** How long after its hold a request has until the client sends another. */
+const LATE_MS = 1000;
 
 /** The one long poll of a session, which reports grants, ended waits, losses and recalls. An idle session has none. */
 export class NewsReader {
@@ -75,14 +77,19 @@ export class NewsReader {
     }
   }
 
-  /** Delivers the news of one request. Returns nothing at a move; one request goes on, as its server may only be slow. */
+  /**
+   * Delivers the news of one request. Returns nothing at a move, and when the response is late. A late request goes on,
+   * and so does one at a move, as its server may only be slow.
+   */
   #poll(cursor: string, signal: AbortSignal): Promise<Outcome<News> | undefined> {
     const { servers, opened } = this.#session;
     const isLasting = !this.#hasLastingPoll;
     this.#hasLastingPoll = true;
     return new Promise((resolve) => {
       const onMove = isLasting ? () => resolve(undefined) : undefined;
+      const cancelTimer = after(HOLD_MS + LATE_MS, () => resolve(undefined));
       void servers.send({ ...calls.wait(opened, cursor), onMove }, signal).then((outcome) => {
+        cancelTimer();
         if (isLasting) this.#hasLastingPoll = false;
         if (outcome.kind === "done" && !signal.aborted) this.#deliver(outcome.body);
         resolve(outcome);

@@ -8,7 +8,7 @@ from reference.bugs import has_bug
 from reference.responses import NO_SUCH_ROUTE, Fields, OverloadError, RequestError, TransientError
 from reference.runtime import TIMER_INTERVAL, back_off, now, run_until, spawn
 from reference.servers import HOLD, lock_path
-from reference.session import Session, log
+from reference.session import LATE, Session, log
 
 
 class Waiters:
@@ -115,12 +115,14 @@ class Waiters:
                 failures = 0
 
     async def _poll(self, body: Fields) -> None:
-        """Rule 18: the request goes on after a move."""
+        """Rules 18 and 19: the request goes on after a move, and when it is late."""
 
         async def receive() -> None:
             self._deliver(await self.session.servers.send(f"{self.session.path}/wait", body))
 
-        await (receive() if has_bug("move_ends_wait") else asyncio.shield(spawn(receive())))
+        limit = None if has_bug("waits_for_late_wait") else body["hold"] + LATE
+        with contextlib.suppress(asyncio.TimeoutError):
+            await asyncio.wait_for(receive() if has_bug("move_ends_wait") else asyncio.shield(spawn(receive())), limit)
 
     def _deliver(self, news: Fields) -> None:
         self._cursor = news["cursor"]

@@ -4,6 +4,7 @@ import asyncio
 from collections.abc import Callable
 
 from driver import Driver
+from exchange import Exchange
 from faults import NOT_EXECUTED, Gate, delay, once, respond, when
 from fixture import Fixture
 from harness.waiting import wait_until
@@ -13,7 +14,6 @@ from scenarios.steps import (
     MOVE_MAX,
     NOTICE_MAX,
     OUTAGE,
-    SHORT_TTL,
     TTL,
     expect_held,
     expect_one_grant_and_release,
@@ -111,13 +111,31 @@ async def waiter_leaves_a_silent_node_behind_one_address(fixture: Fixture) -> No
 
 @rule(19, finds={"wait_stays": "the wait moves"})
 async def wait_moves_with_the_keep_alives(fixture: Fixture) -> None:
-    proxy, driver = fixture.proxy, await fixture.start_driver(SHORT_TTL)
+    # So short that the limit below ends before the wait is late.
+    ttl = 3.0
+    proxy, driver = fixture.proxy, await fixture.start_driver(ttl)
     proxy.response_faults["wait"] = Gate()
     await queue(fixture, driver)
     await wait_until("the session waits", lambda: proxy.received("wait"))
     proxy.request_faults["keepalive"] = once(respond(NOT_EXECUTED))
     failed = await wait_until("a keep-alive fails", lambda: [each for each in proxy.exchanges if each.replacement])
     await wait_until("the wait moves", lambda: proxy.received("wait")[-1].arrived > failed[0].arrived, 1 + NOTICE_MAX)
+
+
+@rule(19, finds={"waits_for_late_wait": "the next wait came after"})
+async def late_wait_is_followed_by_another(fixture: Fixture) -> None:
+    async def silence(wait: Exchange) -> None:
+        proxy.connections[wait.connection - 1].silence()
+
+    proxy, driver = fixture.proxy, await fixture.start_driver(LONG_TTL)
+    proxy.request_faults["wait"] = once(silence)
+    blocker = await queue(fixture, driver)
+    await wait_until("the client sends another wait", lambda: len(proxy.received("wait")) > 1)
+    first, second, *_ = proxy.received("wait")
+    seconds = second.arrived - first.arrived
+    assert seconds < first.body["hold"] + 1 + NOTICE_MAX, f"the next wait came after {seconds:.1f} s"
+    await fixture.cluster.release(blocker)
+    await driver.expect_grant("waiter")
 
 
 @rule(20, finds={"keep_alives_give_up": LOST, "wait_ends_at_failure": NO_REPLY}, nodes=3)

@@ -37,7 +37,7 @@ final class News {
         client.waiters().repeatAll();
     }
 
-    /** Sends the successor of a poll, unless it has one. After a move the old one goes on: it may only be slow. */
+    /** Sends the successor of a poll, unless it has one. The old one goes on: its server may only be slow. */
     private void poll(long previous) {
         if (previous != latestPoll || !isSupported() || !session.isRenewed()) {
             return;
@@ -51,7 +51,9 @@ final class News {
         var body = session.body(Map.of("after", cursor, "hold", Json.seconds(Request.HOLD_NANOS)));
         var request =
                 new Request(session.path("wait"), body, Request.HOLD_NANOS, it -> it.has("cursor") && it.has("resync"));
-        client.servers().send(request, response -> receive(response, next)).onMove(next);
+        Servers.Attempt attempt = client.servers().send(request, response -> receive(response, next));
+        attempt.onMove(next);
+        attempt.onLate(next);
         latestPoll = number;
         isPolling = true;
     }

@@ -14,6 +14,8 @@ import java.util.function.Consumer;
 final class Servers {
     static final long RESPONSE_NANOS_MAX = TimeUnit.SECONDS.toNanos(5);
 
+    private static final long LATE_NANOS = TimeUnit.SECONDS.toNanos(1);
+
     /** Tenure's 503 from one address. */
     private record Answer(Address address, Failure failure) {}
 
@@ -23,6 +25,7 @@ final class Servers {
         private final Request request;
         private final Consumer<Response> handler;
         private Scheduler.Timer timeout;
+        private Scheduler.Timer lateTimer;
         private Runnable moveAction;
         private Thread thread;
         private boolean isOptional;
@@ -40,6 +43,11 @@ final class Servers {
         /** Runs the action if the client moves while this attempt is in progress. */
         void onMove(Runnable action) {
             moveAction = action;
+        }
+
+        /** Runs the action if this attempt is still in progress a second after its hold. */
+        void onLate(Runnable action) {
+            lateTimer = scheduler.after(request.holdNanos() + LATE_NANOS, action);
         }
 
         /** Takes the result of one entry. */
@@ -60,6 +68,7 @@ final class Servers {
         void cancel() {
             attempts.remove(this);
             scheduler.cancel(timeout);
+            scheduler.cancel(lateTimer);
             synchronized (this) {
                 isOver = true;
                 if (thread != null) {
