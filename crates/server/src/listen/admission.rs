@@ -25,8 +25,8 @@ const RESERVE_MIN: usize = 4;
 const IDLE_SWEEPS_MIN: u64 = 2;
 /// Connections above a limit, until enough have been idle for that long.
 const BURST_MAX: usize = 1_024;
-/// Further connections for each open wait of a session: its own, and one for the keep-alives.
-const CONNECTIONS_PER_WAIT: usize = 2;
+/// Further connections for each open wait of a session: its own, one for the keep-alives, and one for the comparisons.
+const CONNECTIONS_PER_WAIT: usize = 3;
 /// Where descriptors are few, waits leave one in this many to new work.
 const NEW_WORK_SHARE: usize = 8;
 /// Essential requests in progress, of which one connection can have thousands. They fit into the queue of the log.

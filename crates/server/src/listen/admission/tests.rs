@@ -103,7 +103,8 @@ fn waits_take_no_connections_from_other_work() {
     let mut admission = with_defaults(usize::MAX);
     assert_eq!(fill(&mut admission, GATEWAY, SessionWait, "only"), (10_000, "session_waits"));
     assert_eq!(fill(&mut admission, GATEWAY, New, "only").0, 256);
-    assert_eq!(connect(&mut admission, 10_000), 0, "keep-alives have room, too");
+    assert_eq!(connect(&mut admission, 20_000), 0, "keep-alives and comparisons have room, too");
+    assert_eq!(admission.sweep().len() + admission.sweep().len(), 0);
 }
 
 #[test]
