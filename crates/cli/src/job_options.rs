@@ -6,13 +6,14 @@ use std::time::Duration;
 use clap::Args;
 use tenure::{Error, Grant, Once};
 use tenure_api::{JobStart, SkipName};
+use tenure_core::budget::default_grace;
 use tenure_core::{Note, limits};
 
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::output::{self, Output};
-use crate::supervised_command::{self, SupervisedCommand, SupervisedJob};
+use crate::supervised_command::{SupervisedCommand, SupervisedJob};
 use crate::{acquire, grant_variables, local_time, watchdog};
 
 /// How much later a machine that lacks the program starts. Less than the 6 s by which `--every 1m` may be late.
@@ -108,7 +109,7 @@ impl JobOptions {
             ));
         }
         let inherited = || arguments::duration(&grant_variables::variable("TENURE_GRACE")?).ok();
-        self.grace.or_else(inherited).unwrap_or(supervised_command::default_grace(ttl)).min(longest)
+        self.grace.or_else(inherited).unwrap_or(default_grace(ttl)).min(longest)
     }
 }
 

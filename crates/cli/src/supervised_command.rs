@@ -126,11 +126,6 @@ impl SupervisedCommand {
     }
 }
 
-/// Default grace period for this session TTL.
-pub(crate) fn default_grace(ttl: Duration) -> Duration {
-    (ttl / 4).min(Duration::from_secs(5))
-}
-
 /// Runs the command, then releases the grant. Returns the command's exit status, or 128 + n if signal n ended it.
 ///
 /// # Errors

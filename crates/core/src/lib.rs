@@ -47,6 +47,7 @@
 //! `earlier` interprets what older clients and data express in other ways, such as [`marks`]. New data goes into
 //! [`Sections`], such as the [`Attributes`] of a grant.
 
+pub mod budget;
 pub mod job;
 pub mod limits;
 pub mod resource;

@@ -26,7 +26,7 @@ use crate::tenure::Tenure;
 use crate::text::IntoText;
 
 /// How long the session lives without a keep-alive, unless [`Connect::session_ttl`] sets it.
-pub const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(15);
+pub const SESSION_TTL_DEFAULT: Duration = tenure_core::budget::SESSION_TTL_DEFAULT;
 /// How long calls are repeated if the backend cannot be reached, unless [`Connect::retry`] sets it.
 pub const RETRY_DEFAULT: Duration = Duration::from_secs(10);
 /// The default of [`Connect::wait_allowance`].

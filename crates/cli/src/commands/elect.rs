@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tenure::Tenure;
+use tenure_core::budget::default_grace;
 use tenure_core::{LockName, Note};
 
 use crate::acquire::{self, AcquireOptions};
@@ -69,7 +70,7 @@ async fn lead(connection: &Connection, arguments: ElectArgs) -> Result<(), Failu
         note: None,
         job: None,
         ttl,
-        grace: grace.unwrap_or_else(|| supervised_command::default_grace(ttl)),
+        grace: grace.unwrap_or_else(|| default_grace(ttl)),
         kill: true,
         on_recall: None,
         at_most: None,

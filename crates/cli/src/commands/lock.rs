@@ -9,6 +9,7 @@ use rustix::fs::{Access, access};
 use rustix::process::Signal;
 use tenure::Tenure;
 use tenure_core::Note;
+use tenure_core::budget::default_grace;
 
 use crate::acquire::{self, AcquireOptions};
 use crate::arguments::{self, Global, Mode, Names, Waiting};
@@ -85,7 +86,7 @@ pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
         note: Some(note.clone()),
         job: None,
         ttl: arguments.ttl,
-        grace: arguments.grace.unwrap_or_else(|| supervised_command::default_grace(arguments.ttl)),
+        grace: arguments.grace.unwrap_or_else(|| default_grace(arguments.ttl)),
         kill: !arguments.no_kill,
         on_recall: arguments.on_recall,
         at_most: arguments.at_most,

@@ -1,12 +1,11 @@
 //! Sessions: the liveness of clients.
 
-use std::time::Duration;
-
 use futures::future::BoxFuture;
 use tenure_api::{
     EndSessionRequest, EndedEvent, KeptAlive, LostEvent, OpenSessionRequest, RecalledEvent,
     SessionEnded, SessionOpened, SessionRenewal, SessionView, Sessions, SessionsQuery,
 };
+use tenure_core::budget::SESSION_TTL_DEFAULT;
 use tenure_core::{
     Action, Answer, Change, Command, EndSession, EndedBy, LockChange, OpenSession, RecalledGrant,
     Role, SessionHandle, SessionId, SessionSecret,
@@ -18,9 +17,6 @@ use crate::error::Error;
 use crate::host::CountedEvent;
 use crate::identity::Identity;
 use crate::service::{Service, unexpected};
-
-/// A session's time to live if the request has none.
-const SESSION_TTL_DEFAULT: Duration = Duration::from_secs(15);
 
 impl Service {
     /// Opens a session.

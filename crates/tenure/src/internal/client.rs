@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::Note;
+use tenure_core::budget::default_grace;
 use tenure_runtime::{Moment, Runtime};
 use tokio::sync::{Mutex, watch};
 
@@ -27,9 +28,6 @@ use super::weak_list::WeakList;
 use super::{Failure, Namespace};
 use crate::error::Error;
 use crate::reachability::Reachability;
-
-/// Longest grace, unless the user sets one.
-const GRACE_DEFAULT_MAX: Duration = Duration::from_secs(5);
 
 /// What the user has set.
 #[derive(Clone, Debug)]
@@ -50,7 +48,7 @@ pub(crate) struct ClientOptions {
 impl ClientOptions {
     /// The time that work has to stop, under a lease with this TTL.
     pub(crate) fn grace_for(&self, ttl: Duration) -> Duration {
-        self.grace.unwrap_or((ttl / 4).min(GRACE_DEFAULT_MAX)).min(ttl / 2)
+        self.grace.unwrap_or(default_grace(ttl)).min(ttl / 2)
     }
 }
 

@@ -11,12 +11,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use tenure_core::budget::LATE;
 use tenure_runtime::Moment;
 
 use super::{Failure, Obstacle};
 
-/// After this time without an answer, the next route is tried.
-pub(crate) const LATE: Duration = Duration::from_secs(1);
 /// The time between two probes while the server holds calls and nothing else is answered.
 pub(crate) const PROBE_INTERVAL: Duration = Duration::from_secs(3);
 /// The shortest time between two probes while calls fail.

@@ -30,6 +30,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use tenure_api::{Comparison, LostEvent, OpenRequest, RecalledEvent, Renewed, Seconds};
+use tenure_core::budget::OVERDUE_DELAY_MAX;
 use tenure_core::{LockName, Token};
 use tenure_runtime::Moment;
 
@@ -44,8 +45,6 @@ use crate::stop::Stop;
 /// Losses, and as many recalls (requests to release), that are remembered for grants whose answers are still on their
 /// way.
 const RECENT_LOSSES_MAX: usize = 256;
-/// Longest delay before the next attempt if a renewal is overdue.
-const OVERDUE_DELAY_MAX: Duration = Duration::from_millis(500);
 /// Each renewal repeats a recall with the time that is left. Its deadline seems to vary by up to this.
 const RECALL_JITTER_MAX: Duration = Duration::from_secs(1);
 

@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
 use tenure_api::{ReleaseRequest, ReleaseResult, Released};
+use tenure_core::budget::LATE;
 use tenure_core::limits::ACQUIRES_IN_REQUEST_MAX as ENTRIES_MAX;
 use tokio::sync::oneshot;
 
 use super::calls::{Release, ReleaseInSession};
-use super::failover::LATE;
 use super::lease::{HeldGrant, SessionState};
 use super::retry::rule::RetryRule;
 use super::{Client, Denied, Failure};

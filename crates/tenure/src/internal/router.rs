@@ -20,6 +20,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
+use tenure_core::budget::LATE;
 use tenure_runtime::Runtime;
 use tokio::sync::Notify;
 
@@ -28,7 +29,7 @@ use super::call::Call;
 use super::call_kind::CallKind;
 use super::calls::GetReady;
 use super::connection::Connection;
-use super::failover::{Failover, LATE, PROBE_INTERVAL, Route};
+use super::failover::{Failover, PROBE_INTERVAL, Route};
 use super::{Events, Failure, Obstacle};
 
 /// Most routes that one renewal or probe is sent on, unless there are more servers. Even one address gets several,

@@ -16,12 +16,12 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use tenure_api::{AcquireRequest, AcquireResult, Grant, SessionAcquireRequest};
+use tenure_core::budget::LATE;
 use tenure_core::{LockName, SessionHandle};
 use tokio::sync::oneshot;
 
 use super::backlog::{Backlog, Batch, Reply, Unsent};
 use crate::internal::calls::AcquireInSession;
-use crate::internal::failover::LATE;
 use crate::internal::{Client, Failure};
 
 /// A caller's position among those of one lock, which it keeps through failed attempts.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use tenure_core::LockName;
+use tenure_core::budget::LATE;
 use tenure_runtime::Moment;
 
 use super::Client;
@@ -14,7 +15,6 @@ use crate::internal::Failure;
 use crate::internal::arrival::Arrival;
 use crate::internal::call::Call;
 use crate::internal::call_kind::CallKind;
-use crate::internal::failover::LATE;
 use crate::internal::retry::Backoff;
 use crate::internal::retry::rule::RetryRule;
 use crate::internal::retry::waiting::{NextStep, RetryState};

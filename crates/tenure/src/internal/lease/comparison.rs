@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use tenure_api::{CompareRequest, Comparison, Difference, HeldGrant, OpenRequest};
 use tenure_core::SessionHandle;
+use tenure_core::budget::LATE;
 
 use super::SessionState;
 use crate::internal::calls::Compare;
-use crate::internal::failover::LATE;
 use crate::internal::open_requests::OpenNumbers;
 use crate::internal::timeouts::ANSWER_MAX;
 use crate::internal::{Client, Failure};

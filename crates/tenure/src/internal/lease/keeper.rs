@@ -6,13 +6,13 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use tenure_api::{RenewRequest, Seconds, SessionRenewal};
+use tenure_core::budget::LATE;
 
 use super::{HeldGrant, SessionState, SharedLease, comparison, session_wait};
 use crate::error::SessionEnd;
 use crate::internal::call::Call;
 use crate::internal::calls::{KeepAlive, Renew};
 use crate::internal::cleanup::CleanupTask;
-use crate::internal::failover::LATE;
 #[cfg(feature = "simulation")]
 use crate::internal::injected_bug::InjectedBug;
 use crate::internal::retry::Backoff;

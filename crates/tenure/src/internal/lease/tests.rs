@@ -153,3 +153,13 @@ fn a_recall_can_overtake_its_grant() {
     let id = lease.add_grant(vec![lock("a/1")], sent_at(0.0), at(5.0));
     assert!(matches!(lease.stop_notice(id), Some(Stop::Recalled(it)) if it.within == TTL / 2));
 }
+
+#[test]
+fn default_session_has_the_spare_time_of_the_budget() {
+    use tenure_core::budget::{SESSION_TTL_DEFAULT as TTL, SPARE, default_grace};
+    let kept = tenure_core::KeptAlive { ttl: TTL, lost: Vec::new(), recalled: Vec::new() };
+    let valid_for = tenure_api::KeptAlive::from(kept).valid_for.get();
+    let promised = Validity::of(at(0.0), Duration::ZERO, valid_for);
+    let lease = LeaseMachine::new(LeaseKind::Session, TTL, default_grace(TTL), promised, at(0.0));
+    assert_eq!(lease.validity().left(lease.renewal_due().unwrap()), SPARE);
+}
