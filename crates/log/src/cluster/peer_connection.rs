@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
+use tenure_core::budget::{LATE, PEER_LATE};
 use tokio::io::AsyncWriteExt;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -21,7 +22,7 @@ use crate::wal::record::Member;
 /// Pause before another attempt to connect.
 const RECONNECT_DELAY: Duration = Duration::from_millis(250);
 /// Time between two pings.
-const PING_INTERVAL: Duration = Duration::from_secs(1);
+const PING_INTERVAL: Duration = PEER_LATE.saturating_sub(LATE);
 /// A connection is closed if nothing was received for this long.
 pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Messages that wait to be sent on one connection. A sender waits while there are more.
@@ -183,6 +184,7 @@ async fn maintain(
     contact: Arc<Mutex<Contact>>,
 ) {
     let mut logged = None;
+    let mut was_silent = false;
     loop {
         if member.peer.is_empty() {
             // A single node has no address yet. Once it has one, this connection is replaced by another.
@@ -197,7 +199,14 @@ async fn maintain(
                 let calls = Arc::new(Calls { frames, pending: Mutex::default() });
                 *contact.lock() = Contact::now();
                 current.send_replace(Some(calls.clone()));
-                let lost = exchange(stream, &calls, to_send, &contact).await;
+                // On a slow network, a ping can wait behind a large message. Its repetition gets the whole time.
+                let unchecked_for = if was_silent { SILENCE_TIMEOUT } else { Duration::ZERO };
+                let lost = tokio::select! {
+                    biased;
+                    lost = exchange(stream, &calls, to_send, &contact) => lost,
+                    lost = detect_silence(&dialer, node, &member, &contact, unchecked_for) => lost,
+                };
+                was_silent = lost.kind() == io::ErrorKind::TimedOut;
                 current.send_replace(None);
                 calls.close();
                 lost
@@ -213,6 +222,27 @@ async fn maintain(
             logged = Some(why);
         }
         sleep(RECONNECT_DELAY).await;
+    }
+}
+
+/// Resolves if the node answers on a new connection, but not on the present one, which a firewall may have forgotten. A node
+/// that is only slow answers neither.
+async fn detect_silence(
+    dialer: &Dialer,
+    node: u64,
+    member: &Member,
+    contact: &Mutex<Contact>,
+    unchecked_for: Duration,
+) -> io::Error {
+    sleep(unchecked_for).await;
+    loop {
+        let heard_at = contact.lock().at;
+        sleep(PEER_LATE.saturating_sub(heard_at.elapsed()).max(RECONNECT_DELAY)).await;
+        let is_silent = || contact.lock().at == heard_at;
+        if is_silent() && dialer.probe(node, member).await.is_ok() && is_silent() {
+            let why = "the connection has stopped responding, but a new one works";
+            return io::Error::new(io::ErrorKind::TimedOut, why);
+        }
     }
 }
 

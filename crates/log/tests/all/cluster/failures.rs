@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tenure_core::budget::STALL_MAX;
 use tenure_core::{
     Acquire, Answer, Caller, Command, Condition, KeyName, Life, Put, RequestName, RowKey, RowName,
     RowValue, Settled, SubmitError, TableName, Unready, WriteRow, limits,
@@ -24,6 +25,19 @@ async fn returning_node_does_not_make_the_leader_reject_requests() {
     nodes.cut(away, false);
     let refusing = timeout(Duration::from_secs(3), status.wait_for(|status| !status.ready)).await;
     assert!(refusing.is_err(), "{refusing:?}");
+    nodes.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_connections_between_nodes_are_no_worse_than_a_stall() {
+    let _clock = PausedClock::install();
+    let nodes = Nodes::start(3).await;
+    let follower = nodes.follower().await;
+    granted(submit(nodes.log(follower), acquire("a", 1)).await);
+    (1..=3).for_each(|id| nodes.transport(id).silence());
+    let began = Instant::now();
+    granted(submit_until_answered(&nodes, follower, acquire("b", 2)).await);
+    assert!(began.elapsed() <= STALL_MAX, "{:?}", began.elapsed());
     nodes.stop().await;
 }
 

@@ -41,6 +41,8 @@ struct State {
     incoming_bytes_max: Option<u64>,
     /// Whether the node sent anything after the handshake, on a connection that it opened.
     has_sent: bool,
+    /// How often the connections that the node had opened were silenced.
+    silences: u64,
     /// Addresses that cannot be reached.
     unreachable: Vec<String>,
     /// The delay after each full packet on connections that the node opened.
@@ -82,6 +84,11 @@ impl Loopback {
         state.unreachable.push(address.to_owned());
         let relays = state.relays.iter().filter(|(to, _)| to.as_deref() == Some(address));
         relays.for_each(|(_, relay)| relay.abort());
+    }
+
+    /// Drops all further bytes of the connections that this node has opened. New ones work.
+    pub(super) fn silence(&self) {
+        self.state.lock().silences += 1;
     }
 
     /// Allows connections to all addresses again.
@@ -151,10 +158,18 @@ impl Transport for Loopback {
 async fn relay(caller: DuplexStream, callee: DuplexStream, state: Arc<Mutex<State>>) {
     let ((mut from_caller, mut to_caller), (mut from_callee, mut to_callee)) =
         (split(caller), split(callee));
+    let silences = state.lock().silences;
+    let pass = async || {
+        let is_silent = state.lock().silences != silences;
+        if is_silent {
+            std::future::pending::<()>().await;
+        }
+    };
     let requests = async {
         let (mut packet, mut is_handshake) = (vec![0; PACKET_BYTES], true);
         while let Ok(length @ 1..) = from_caller.read(&mut packet).await {
             state.lock().has_sent |= !std::mem::take(&mut is_handshake);
+            pass().await;
             // If the callee has closed the connection, its last response is still delivered.
             let _ = to_callee.write_all(&packet[..length]).await;
             let delay = state.lock().delay.filter(|_| length == PACKET_BYTES);
@@ -168,6 +183,7 @@ async fn relay(caller: DuplexStream, callee: DuplexStream, state: Arc<Mutex<Stat
         let (mut packet, held) = (vec![0; PACKET_BYTES], state.lock().replies.clone());
         while let Ok(length @ 1..) = from_callee.read(&mut packet).await {
             drop(held.read().await);
+            pass().await;
             let _ = to_caller.write_all(&packet[..length]).await;
         }
     };
