@@ -33,6 +33,8 @@ mod ramcloud;
 mod redis;
 #[cfg(feature = "rethinkdb")]
 mod rethinkdb;
+#[cfg_attr(not(feature = "etcd"), allow(dead_code, reason = "not every driver uses all of it"))]
+mod silence;
 #[cfg(any(feature = "etcd", feature = "rethinkdb", feature = "zookeeper"))]
 mod single_flight;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]

@@ -97,6 +97,10 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.store.upgrade_layout().await
     }
 
+    async fn check_connections(&self) -> bool {
+        self.store.check_connections().await
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         let request = Request::Get(key);
         self.interceptor.inspect(request);

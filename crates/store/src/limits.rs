@@ -1,4 +1,6 @@
-//! Size limits that hold for every database.
+//! Limits of size and time that hold for every database.
+
+use std::time::Duration;
 
 use bytes::Bytes;
 
@@ -14,6 +16,13 @@ pub const BATCH_BYTES_MAX: usize = 256 * 1024;
 pub const PAGE_ROWS_MAX: usize = 1_000;
 /// Largest message of a topic in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
+
+/// How long [`check_connections`](crate::Store::check_connections) waits for a ping before it tries a new connection.
+pub const PING_WAIT: Duration = Duration::from_secs(1);
+/// How long a watch of an SQL database waits for a read, unless the last one was slow.
+pub const WATCH_READ_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+/// How long a client library that checks its connections by itself keeps a silent one, with the default `timeout`.
+pub const LIBRARY_SILENCE_MAX: Duration = Duration::from_millis(4_500);
 
 /// Refuses a value or message above the limit before it is sent.
 pub(crate) fn check_size(value: Option<&Bytes>, bytes_max: usize) -> Result<(), StoreError> {

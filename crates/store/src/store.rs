@@ -52,6 +52,15 @@ pub trait Store: Send + Sync + 'static {
         Ok(())
     }
 
+    /// A call is late, so the driver replaces the connections that have fallen silent, and keeps those that are only slow.
+    /// Calls on a replaced connection fail, and watches continue on a new one.
+    ///
+    /// Returns true if connections that carry a call cannot be checked, as in a pool. The caller should then send a copy of
+    /// the late call.
+    async fn check_connections(&self) -> bool {
+        false
+    }
+
     /// Reads a key. Never returns [`StoreError::Unknown`].
     async fn get(&self, key: &Key) -> Result<Found, StoreError>;
 

@@ -21,6 +21,7 @@ pub mod postgres;
 mod process;
 pub mod proxy;
 pub mod redis;
+pub mod relay;
 mod scratch;
 pub mod tenure;
 pub mod zookeeper;

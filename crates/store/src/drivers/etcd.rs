@@ -302,6 +302,11 @@ impl Store for Etcd {
         }
     }
 
+    async fn check_connections(&self) -> bool {
+        self.0.members.check_connections().await;
+        false
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         self.0.read(key).await.map_err(EtcdError::into_read_error)
     }

@@ -117,6 +117,11 @@ impl Tables for MySql {
         &self.id
     }
 
+    async fn check_connections(&self) -> bool {
+        self.pool.check_idle().await;
+        true
+    }
+
     async fn get(&self, keys: &[(usize, &Key)]) -> Result<Vec<KeyRead>, StoreError> {
         let &[(partition, key)] = keys else {
             return query!(self.pool, |connection| batches::get(connection, keys)).await;

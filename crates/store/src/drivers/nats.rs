@@ -253,6 +253,11 @@ impl Store for Nats {
         }
     }
 
+    async fn check_connections(&self) -> bool {
+        self.0.connection.check(self.0.subjects.unused()).await;
+        false
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         let mut last = self.0.last(key).await?;
         let mut floor = 0;

@@ -141,6 +141,11 @@ impl Tables for Postgres {
             .map_err(QueryError::into_read_error)
     }
 
+    async fn check_connections(&self) -> bool {
+        self.pool.check_idle().await;
+        true
+    }
+
     async fn get(&self, keys: &[(usize, &Key)]) -> Result<Vec<KeyRead>, StoreError> {
         query!(self.pool, |connection| statements::get(connection, keys))
             .map_err(QueryError::into_read_error)

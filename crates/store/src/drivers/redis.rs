@@ -33,6 +33,7 @@ use self::scripts::{ScriptCall, text};
 use self::server_info::ServerInfo;
 use self::watch::ChangeNotifier;
 use super::options::{self, jittered};
+use super::silence::SilenceDetector;
 use crate::limits::check_size;
 use crate::{
     BadUrl, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
@@ -174,6 +175,7 @@ fn read_url(url: &StoreUrl) -> Result<Nodes, BadUrl> {
         return Err(wrong("the path", "must be empty for a cluster, which has only one database"));
     }
     let (timeout, tls) = (options::timeout(url)?, options::tls(url)?);
+    let silence = Arc::new(SilenceDetector::new(timeout));
     let address = |port| {
         let hosts = url.hosts.iter();
         hosts.map(move |(host, given)| Address { host: host.clone(), port: given.unwrap_or(port) })
@@ -190,6 +192,7 @@ fn read_url(url: &StoreUrl) -> Result<Nodes, BadUrl> {
                 database: 0,
                 tls: tls.clone(),
                 timeout,
+                silence: silence.clone(),
             },
             name: name.into(),
         },
@@ -207,7 +210,7 @@ fn read_url(url: &StoreUrl) -> Result<Nodes, BadUrl> {
         }
     };
     let user = url.user.clone().filter(|user| !user.is_empty());
-    let login = Login { user, password: url.password.clone(), database, tls, timeout };
+    let login = Login { user, password: url.password.clone(), database, tls, timeout, silence };
     Ok(Nodes::new(topology, login))
 }
 
@@ -432,6 +435,11 @@ fn format_mismatch(format: &str) -> String {
 impl Store for Redis {
     fn capabilities(&self) -> Capabilities {
         self.0.capabilities.clone()
+    }
+
+    async fn check_connections(&self) -> bool {
+        self.0.nodes.check_connections().await;
+        false
     }
 
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {

@@ -81,6 +81,11 @@ impl Store for RethinkDb {
         }
     }
 
+    async fn check_connections(&self) -> bool {
+        self.client.check_connection().await;
+        false
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         rows::read(&self.client, key).await
     }

@@ -25,6 +25,7 @@ mod store;
 mod tables;
 mod trimmer;
 mod watch;
+mod watch_timeout;
 
 pub(super) use change_poller::poll;
 pub(super) use error_text::{database_message, error_message};

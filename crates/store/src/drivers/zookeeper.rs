@@ -106,6 +106,11 @@ impl Store for ZooKeeper {
         }
     }
 
+    async fn check_connections(&self) -> bool {
+        futures::join!(self.0.session.check(), self.0.feed_session.check());
+        false
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         let read = self.0.read(key).await?;
         let Some((row, stat)) = read.node else {

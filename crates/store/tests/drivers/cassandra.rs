@@ -49,6 +49,11 @@ async fn operator(addresses: &str) -> Session {
 }
 
 #[tokio::test]
+async fn silent_connections_are_replaced() {
+    crate::silent_connections::check_silence(&url_of(&shared().addresses(), "silent", "")).await;
+}
+
+#[tokio::test]
 async fn acknowledged_writes_and_watches_survive_a_crash() {
     let _own = OWN_SERVERS.lock().await;
     let servers = Cassandra::start(1).unwrap();

@@ -23,6 +23,7 @@ mod ramcloud;
 mod redis;
 #[cfg(feature = "rethinkdb")]
 mod rethinkdb;
+mod silent_connections;
 #[cfg(all(
     feature = "etcd",
     feature = "mysql",

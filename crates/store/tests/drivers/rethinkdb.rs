@@ -37,6 +37,12 @@ async fn assert_refused(url: &str, words: &str) {
 }
 
 #[tokio::test]
+async fn silent_connections_are_replaced() {
+    let server = StandIn::start(Settings::default()).await.unwrap();
+    crate::silent_connections::check_silence(&server.url()).await;
+}
+
+#[tokio::test]
 async fn every_promise_holds_under_faults() {
     let subject = Subject::new(test_url().await.unwrap().parse().unwrap());
     let faults = vet::Fault::ALL.into();

@@ -13,14 +13,15 @@ use scylla::statement::{Consistency, SerialConsistency};
 
 use super::error::of_session;
 use crate::drivers::{options, tls_config};
-use crate::{OpenError, StoreUrl};
+use crate::{LIBRARY_SILENCE_MAX, OpenError, StoreUrl};
 
 /// The default port of the protocol.
 const PORT: u16 = 9042;
 /// Connections to each node.
 const CONNECTIONS_MAX: NonZeroUsize = NonZeroUsize::new(2).expect("it is not zero");
-/// Interval between keepalive requests on an idle connection, and the time limit for each.
-const KEEPALIVE: Duration = Duration::from_secs(10);
+/// Interval between keepalive requests on each connection. The client library cannot be told to replace a connection, so
+/// these find a silent one. A node answers them without a write.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Connects to the first node that answers, and then to all nodes that it names.
 pub(super) async fn connect(url: &StoreUrl, timeout: Duration) -> Result<Session, OpenError> {
@@ -32,8 +33,8 @@ pub(super) async fn connect(url: &StoreUrl, timeout: Duration) -> Result<Session
         .hostname_resolution_timeout(Some(timeout))
         .metadata_request_clientside_timeout(timeout)
         .pool_size(PoolSize::PerHost(CONNECTIONS_MAX))
-        .keepalive_interval(KEEPALIVE)
-        .keepalive_timeout(KEEPALIVE)
+        .keepalive_interval(KEEPALIVE_INTERVAL)
+        .keepalive_timeout((LIBRARY_SILENCE_MAX - KEEPALIVE_INTERVAL).max(timeout / 3))
         .fetch_schema_metadata(false);
     if let Some(user) = &url.user {
         builder = builder.user(user, url.password.as_deref().unwrap_or_default());

@@ -5,10 +5,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
+use futures::future::select_ok;
 use futures::stream::{self, FuturesUnordered};
 use http::uri::PathAndQuery;
+use parking_lot::Mutex;
 use prost::Message;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::client::Grpc;
 use tonic::metadata::{Ascii, MetadataValue};
@@ -19,6 +21,7 @@ use tonic_prost::ProstCodec;
 use super::error::EtcdError;
 use super::protocol::{AuthenticateRequest, AuthenticateResponse, WatchRequest, WatchResponse};
 use crate::drivers::options::{self, Tls, jittered};
+use crate::drivers::silence::{SILENT, SilenceDetector};
 use crate::drivers::single_flight::SingleFlight;
 use crate::{BadUrl, StoreUrl};
 
@@ -40,7 +43,10 @@ const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
 /// Connections to the members. They are opened when needed and reopened by themselves.
 pub(super) struct Members {
-    channels: Arc<[Channel]>,
+    endpoints: Vec<Endpoint>,
+    /// One for each endpoint.
+    channels: Mutex<Arc<[Channel]>>,
+    silence: SilenceDetector,
     /// The member that gets the requests. After a failure it is the next one.
     current: Arc<AtomicUsize>,
     user: Option<User>,
@@ -81,10 +87,10 @@ impl Members {
             let why = "is missing: write etcd://HOST".into();
             return Err(BadUrl::Part { part: "the host", why });
         }
-        let channels = addresses
+        let endpoints: Vec<_> = addresses
             .iter()
             .map(|address| {
-                channel(address, tls.as_ref(), timeout, time_slice(timeout, addresses.len()))
+                endpoint(address, tls.as_ref(), timeout, time_slice(timeout, addresses.len()))
             })
             .collect::<Result<_, _>>()?;
         let user = url.user.clone().map(|name| {
@@ -92,7 +98,9 @@ impl Members {
             User { name, password }
         });
         Ok(Members {
-            channels,
+            channels: Mutex::new(channels(&endpoints)),
+            endpoints,
+            silence: SilenceDetector::new(timeout),
             current: Arc::default(),
             user,
             logins: SingleFlight::new(),
@@ -107,22 +115,35 @@ impl Members {
         A: Message + Default + 'static,
     {
         let progress = RequestProgress::at(self.current());
-        let result = self.call_any(path, message, &progress);
-        match tokio::time::timeout(self.timeout, result).await {
-            Ok(result) => result,
+        let result = self.silence.unless_silent(self.call_any(path, message, &progress));
+        let why = match tokio::time::timeout(self.timeout, result).await {
+            Ok(Some(result)) => return result,
+            Ok(None) => SILENT.to_owned(),
             Err(_) => {
                 // Compares with the member that was used: of many requests that time out together, only the first
                 // changes the member.
                 self.switch_from(progress.member.load(Ordering::Relaxed));
-                let why = format!("no answer within {} s", self.timeout.as_secs_f64());
-                let is_sent = progress.is_sent.load(Ordering::Relaxed);
-                Err(if is_sent {
-                    EtcdError::OutcomeUnknown(why)
-                } else {
-                    EtcdError::NotExecuted(why)
-                })
+                format!("no answer within {} s", self.timeout.as_secs_f64())
             }
-        }
+        };
+        let is_sent = progress.is_sent.load(Ordering::Relaxed);
+        Err(if is_sent { EtcdError::OutcomeUnknown(why) } else { EtcdError::NotExecuted(why) })
+    }
+
+    /// If the connection to the current member is silent, replaces all, and moves to the first member that answers.
+    pub(super) async fn check_connections(&self) {
+        let new = channels(&self.endpoints);
+        let pings =
+            new.iter().cloned().enumerate().map(|(member, channel)| {
+                Box::pin(async move { ping(channel).await.map(|()| member) })
+            });
+        let connect = tokio::time::timeout(self.timeout, select_ok(pings));
+        let connect = async { connect.await.map_err(drop)?.map(|(member, _)| member) };
+        let replace = async |member| {
+            *self.channels.lock() = new.clone();
+            self.prefer(member);
+        };
+        self.silence.check(ping(self.channel(self.current())), connect, replace).await;
     }
 
     async fn call_any<Q, A>(
@@ -140,7 +161,7 @@ impl Members {
             if round > 0 {
                 tokio::time::sleep(jittered(RETRY_DELAY * (1 << round))).await;
             }
-            for _ in 0..self.channels.len() {
+            for _ in 0..self.endpoints.len() {
                 let member = self.current();
                 progress.member.store(member, Ordering::Relaxed);
                 last = match self.call_member(member, path, message.clone(), progress).await {
@@ -185,8 +206,8 @@ impl Members {
                 )
             }
         };
-        let mut asked: FuturesUnordered<_> = (0..self.channels.len()).map(call).collect();
-        let mut until = Instant::now() + time_slice(self.timeout, self.channels.len());
+        let mut asked: FuturesUnordered<_> = (0..self.endpoints.len()).map(call).collect();
+        let mut until = Instant::now() + time_slice(self.timeout, self.endpoints.len());
         let (mut responses, mut last) =
             (Vec::new(), EtcdError::NotExecuted("etcd did not respond in time".into()));
         while let Ok(Some((member, response))) = tokio::time::timeout_at(until, asked.next()).await
@@ -215,7 +236,7 @@ impl Members {
     {
         progress.is_sent.store(false, Ordering::Relaxed);
         let login = self.token().await?;
-        let mut grpc = grpc(&self.channels[member]).await?;
+        let mut grpc = grpc(self.channel(member)).await?;
         let request = request(message, login.as_ref());
         let codec = ProstCodec::<Q, A>::default();
         progress.is_sent.store(true, Ordering::Relaxed);
@@ -242,19 +263,21 @@ impl Members {
         let (_requests, dropped) = oneshot::channel();
         let messages = stream::iter([create]).chain(stream::pending().take_until(dropped));
         let member = self.current();
+        let silences = self.silence.subscribe();
         let opening = async {
             let login = self.token().await?;
-            let mut grpc = grpc(&self.channels[member]).await?;
+            let mut grpc = grpc(self.channel(member)).await?;
             let codec = ProstCodec::<WatchRequest, WatchResponse>::default();
             let path = PathAndQuery::from_static(PATH);
             let opened = grpc.streaming(request(messages, login.as_ref()), path, codec).await;
             let login = login.map(|(number, _)| number);
             let stream = opened.map_err(|status| self.classify(&status, login))?.into_inner();
-            Ok(WatchResponses { stream, member, login, _requests })
+            Ok(WatchResponses { stream, silences, member, login, _requests })
         };
         let late = |_| EtcdError::NotExecuted("etcd did not open a watch in time".into());
-        let opened = tokio::time::timeout(self.timeout, opening).await.map_err(late);
-        let opened = opened.and_then(|opened| opened);
+        let opened = self.silence.unless_silent(tokio::time::timeout(self.timeout, opening)).await;
+        let opened = opened.ok_or_else(|| EtcdError::NotExecuted(SILENT.into()))?;
+        let opened = opened.map_err(late).and_then(|opened| opened);
         if opened.as_ref().is_err_and(|failure| !matches!(failure, EtcdError::InvalidToken(_))) {
             self.switch_from(member);
         }
@@ -273,7 +296,7 @@ impl Members {
 
     /// The next request uses another member, unless a concurrent request has changed the member already.
     pub(super) fn switch_from(&self, member: usize) {
-        switch_from(&self.current, member, self.channels.len());
+        switch_from(&self.current, member, self.endpoints.len());
     }
 
     /// The next request uses this member.
@@ -285,11 +308,16 @@ impl Members {
         self.current.load(Ordering::Acquire)
     }
 
+    fn channel(&self, member: usize) -> Channel {
+        self.channels.lock()[member].clone()
+    }
+
     /// The current token and the number of its login; `None` without a user.
     async fn token(&self) -> Result<Option<(u64, Token)>, EtcdError> {
         let Some(user) = &self.user else { return Ok(None) };
-        let limit = time_slice(self.timeout, self.channels.len());
-        let login = || log_in(self.channels.clone(), self.current.clone(), user.clone(), limit);
+        let limit = time_slice(self.timeout, self.endpoints.len());
+        let login =
+            || log_in(self.channels.lock().clone(), self.current.clone(), user.clone(), limit);
         self.logins.get(login).await.map(Some)
     }
 }
@@ -297,6 +325,8 @@ impl Members {
 /// The answers to a watch.
 pub(super) struct WatchResponses {
     pub(super) stream: Streaming<WatchResponse>,
+    /// Changes when the connection of the stream is replaced.
+    pub(super) silences: watch::Receiver<()>,
     pub(super) member: usize,
     /// The number of the login that the watch was opened with.
     login: Option<u64>,
@@ -316,8 +346,16 @@ fn switch_from(current: &AtomicUsize, member: usize, members: usize) {
     let _ = current.compare_exchange(member, next, Ordering::AcqRel, Ordering::Relaxed);
 }
 
-async fn grpc(channel: &Channel) -> Result<Grpc<Channel>, EtcdError> {
-    let mut grpc = Grpc::new(channel.clone()).max_decoding_message_size(RESPONSE_BYTES_MAX);
+/// gRPC's health check, which needs neither a login nor the disk. etcd limits the pings of HTTP/2.
+async fn ping(channel: Channel) -> Result<(), ()> {
+    let path = PathAndQuery::from_static("/grpc.health.v1.Health/Check");
+    let mut grpc = grpc(channel).await.map_err(drop)?;
+    let response = grpc.unary(Request::new(()), path, ProstCodec::<(), ()>::default()).await;
+    response.map(drop).map_err(drop)
+}
+
+async fn grpc(channel: Channel) -> Result<Grpc<Channel>, EtcdError> {
+    let mut grpc = Grpc::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     // Nothing was sent.
     grpc.ready().await.map_err(|error| EtcdError::TryNextMember(error.to_string()))?;
     Ok(grpc)
@@ -358,7 +396,7 @@ async fn log_in(
 }
 
 async fn log_in_at(channel: &Channel, user: &User) -> Result<Token, EtcdError> {
-    let mut grpc = grpc(channel).await?;
+    let mut grpc = grpc(channel.clone()).await?;
     let path = PathAndQuery::from_static("/etcdserverpb.Auth/Authenticate");
     let codec = ProstCodec::<AuthenticateRequest, AuthenticateResponse>::default();
     let User { name, password } = user.clone();
@@ -391,12 +429,17 @@ fn time_slice(whole: Duration, members: usize) -> Duration {
     whole / u32::try_from(members + 1).unwrap_or(u32::MAX)
 }
 
-fn channel(
+/// Each connects when it is first used.
+fn channels(endpoints: &[Endpoint]) -> Arc<[Channel]> {
+    endpoints.iter().map(Endpoint::connect_lazy).collect()
+}
+
+fn endpoint(
     address: &str,
     tls: Option<&Tls>,
     timeout: Duration,
     connect_timeout: Duration,
-) -> Result<Channel, BadUrl> {
+) -> Result<Endpoint, BadUrl> {
     let wrong = |error: tonic::transport::Error| {
         let why = std::error::Error::source(&error).map_or(error.to_string(), ToString::to_string);
         BadUrl::Part { part: "a host or a certificate", why }
@@ -423,5 +466,5 @@ fn channel(
         }
         endpoint = endpoint.tls_config(config).map_err(wrong)?;
     }
-    Ok(endpoint.connect_lazy())
+    Ok(endpoint)
 }

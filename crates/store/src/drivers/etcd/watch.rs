@@ -129,7 +129,15 @@ impl EtcdWatch {
                 self.reopen().await;
                 continue;
             };
-            match open.stream.message().await {
+            let response = tokio::select! {
+                biased;
+                response = open.stream.message() => response,
+                _ = open.silences.changed() => {
+                    self.open = None;
+                    continue;
+                }
+            };
+            match response {
                 Ok(Some(response)) => self.handle(response)?,
                 Ok(None) | Err(_) => {
                     self.inner.members.switch_from(open.member);

@@ -21,6 +21,7 @@ use tokio::sync::{broadcast, watch};
 
 use super::super::crypto_provider;
 use super::super::options::{self, jittered};
+use super::super::silence::SilenceDetector;
 use super::super::version::Version;
 use super::setup::PORT;
 use super::subjects;
@@ -47,6 +48,8 @@ struct ConnectionStatus {
 pub(super) struct NatsConnection {
     pub(super) client: Client,
     pub(super) streams: Context,
+    url: StoreUrl,
+    silence: SilenceDetector,
     status: watch::Receiver<ConnectionStatus>,
     /// The server's reports of missing permissions.
     denials: broadcast::Sender<Arc<str>>,
@@ -90,7 +93,17 @@ impl NatsConnection {
             .ack_timeout(timeout)
             .max_ack_inflight(WRITES_MAX)
             .build(client.clone());
-        Ok(NatsConnection { client, streams, status, denials, timeout })
+        let silence = SilenceDetector::new(timeout);
+        Ok(NatsConnection { client, streams, url: url.clone(), silence, status, denials, timeout })
+    }
+
+    /// Reconnects if the connection is silent. The pings of the client library would also give up a slow one.
+    pub(super) async fn check(&self, unused: String) {
+        let ping = self.run_read(&unused, self.flush(unused.clone()));
+        let connect = Box::pin(Self::open(&self.url, self.timeout));
+        // It fails only if the client has stopped.
+        let replace = async |_| drop(self.client.force_reconnect().await);
+        self.silence.check(ping, connect, replace).await;
     }
 
     /// The version of the connected server.

@@ -19,6 +19,7 @@ use super::error::CommandError;
 use super::scripts;
 use crate::drivers::crypto_provider;
 use crate::drivers::options::Tls;
+use crate::drivers::silence::{SILENT, SilenceDetector};
 
 /// Connections that may be tried within the time limit of one request: to a sentinel and to its master, each twice.
 const CONNECTS_IN_REQUEST: u32 = 4;
@@ -39,7 +40,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// User, password and TLS settings.
+/// User, password, TLS settings and time limits.
 #[derive(Clone)]
 pub(super) struct Login {
     pub(super) user: Option<String>,
@@ -47,6 +48,8 @@ pub(super) struct Login {
     pub(super) database: i64,
     pub(super) tls: Option<Tls>,
     pub(super) timeout: Duration,
+    /// Of all connections with this login.
+    pub(super) silence: Arc<SilenceDetector>,
 }
 
 impl Login {
@@ -106,6 +109,7 @@ impl Login {
 pub(super) struct RedisConnection {
     connection: MultiplexedConnection,
     broken: Arc<AtomicBool>,
+    silence: Arc<SilenceDetector>,
     timeout: Duration,
     /// The server's run id, which changes with every start.
     pub(super) run: String,
@@ -130,6 +134,7 @@ impl RedisConnection {
         let mut connection = RedisConnection {
             connection,
             broken,
+            silence: login.silence.clone(),
             timeout: login.timeout,
             run: String::new(),
             info: String::new(),
@@ -185,9 +190,11 @@ impl RedisConnection {
         deadline: Instant,
     ) -> Result<Value, CommandError> {
         let mut connection = self.connection.clone();
-        match timeout_at(deadline, command.query_async::<Value>(&mut connection)).await {
-            Ok(Ok(reply)) => Ok(reply),
-            Ok(Err(error)) => {
+        let reply = self.silence.unless_silent(command.query_async::<Value>(&mut connection));
+        match timeout_at(deadline, reply).await {
+            Ok(Some(Ok(reply))) => Ok(reply),
+            Ok(None) => Err(CommandError::OutcomeUnknown(SILENT.into())),
+            Ok(Some(Err(error))) => {
                 let failure = CommandError::after_sending(&error);
                 if matches!(failure, CommandError::OutcomeUnknown(_) | CommandError::ScriptMissing)
                 {

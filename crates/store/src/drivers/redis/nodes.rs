@@ -1,10 +1,11 @@
 //! Finds the master of each tag: the single server, the master that the sentinels name, or the masters of a cluster.
 
-use std::collections::HashMap;
-use std::sync::Arc;
+use std::collections::{HashMap, HashSet};
+use std::sync::{Arc, Weak};
 
 use ::redis::{Cmd, Value, cmd};
 use futures::StreamExt;
+use futures::future::{join_all, try_join_all};
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::{Instant, timeout_at};
@@ -39,6 +40,8 @@ struct KnownNodes {
     /// The master of each tag; `None` if they must be looked up.
     masters: Option<Arc<[Address]>>,
     connections: HashMap<Address, Arc<RedisConnection>>,
+    /// Also those that were discarded, on which requests may still wait.
+    opened: Vec<Weak<RedisConnection>>,
 }
 
 impl Nodes {
@@ -74,6 +77,20 @@ impl Nodes {
             self.forget_masters();
             Err(CommandError::NotExecuted("connecting to Redis timed out".into()))
         })
+    }
+
+    /// Replaces all connections if one of them is silent.
+    pub(super) async fn check_connections(&self) {
+        let in_use = Vec::from_iter(self.known.lock().opened.iter().filter_map(Weak::upgrade));
+        let ping = cmd("PING");
+        let pings = join_all(in_use.iter().map(|connection| connection.send_in_time(&ping)));
+        let connect = async {
+            let masters = self.masters().await?;
+            let masters: HashSet<&Address> = masters.iter().collect();
+            try_join_all(masters.into_iter().map(|master| self.login.connect(master, drop))).await
+        };
+        let replace = async |_| self.known.lock().connections.clear();
+        self.login.silence.check(pings, connect, replace).await;
     }
 
     /// Forgets the masters, but keeps the connections.
@@ -117,6 +134,8 @@ impl Nodes {
         let connection = Arc::new(connection);
         let mut known = self.known.lock();
         known.connections.retain(|_, connection| !connection.is_broken());
+        known.opened.retain(|connection| connection.strong_count() > 0);
+        known.opened.push(Arc::downgrade(&connection));
         known.connections.insert(address.clone(), connection.clone());
         Ok(connection)
     }

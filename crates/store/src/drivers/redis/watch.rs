@@ -105,7 +105,9 @@ async fn run_notifier(inner: Arc<RedisInner>, signals: Arc<TagSignals>) {
     let mut subscription: Option<Subscription> = None;
     loop {
         if subscription.is_none() {
-            subscription = inner.open_subscription(HashTag::NOTIFICATIONS, &channel).await.ok();
+            let opening = inner.open_subscription(HashTag::NOTIFICATIONS, &channel);
+            subscription =
+                inner.nodes.login.silence.unless_silent(opening).await.and_then(Result::ok);
         }
         for (tag, counter) in HashTag::all().zip(inner.counters().await) {
             if let Some(counter) = counter {

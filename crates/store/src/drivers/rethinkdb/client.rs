@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use futures::FutureExt;
 use rustls::pki_types::ServerName;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -16,6 +17,7 @@ use super::connection::{Query, ReqlConnection, Socket, Transport};
 use super::error::ReqlError;
 use super::login;
 use super::queries::Queries;
+use crate::drivers::silence::{SILENT, SilenceDetector};
 use crate::drivers::single_flight::SingleFlight;
 use crate::drivers::{options, tls_config};
 use crate::{BadUrl, StoreUrl};
@@ -34,6 +36,7 @@ pub(super) struct Client {
     pub(super) timeout: Duration,
     servers: Arc<Servers>,
     connection: SingleFlight<Arc<ReqlConnection>, ReqlError>,
+    silence: SilenceDetector,
 }
 
 /// The results of a query, which are read in batches.
@@ -52,9 +55,12 @@ impl Client {
         }
         let tls = options::tls(url)?.as_ref().map(tls_config::client_config).transpose()?;
         let tls = tls.map(|config| TlsConnector::from(Arc::new(config)));
+        let queries = Queries::new(&url.path)?;
+        let timeout = options::timeout(url)?;
         Ok(Client {
-            queries: Queries::new(&url.path)?,
-            timeout: options::timeout(url)?,
+            queries,
+            timeout,
+            silence: SilenceDetector::new(timeout),
             servers: Arc::new(Servers { url: url.clone(), tls, next: AtomicUsize::new(0) }),
             connection: SingleFlight::new().with_delay_max(RECONNECT_DELAY_MAX),
         })
@@ -107,16 +113,33 @@ impl Client {
         Ok(Results { client: self.clone(), connection, connection_number, query })
     }
 
+    /// Replaces the connection if it is silent.
+    pub(super) async fn check_connection(&self) {
+        let connect = || self.servers.clone().connect(self.timeout);
+        // Without a connection, it is being replaced already.
+        let Some(Ok((number, connection))) = self.connection.get(connect).now_or_never() else {
+            return;
+        };
+        let replace = async |_| self.connection.invalidate(number);
+        self.silence.check(self.ping(number, &connection), connect(), replace).await;
+    }
+
+    async fn ping(&self, number: u64, connection: &Arc<ReqlConnection>) -> Result<(), ReqlError> {
+        let mut ping = connection.query(&json!(true), &json!({}));
+        self.supervise(number, ping.next_batch::<bool>()).await.map(drop)
+    }
+
     /// Applies the time limit, and leaves a server that does not respond or has lost contact with the others.
     async fn supervise<T>(
         &self,
         connection_number: u64,
         response: impl Future<Output = Result<T, ReqlError>>,
     ) -> Result<T, ReqlError> {
-        let Ok(response) = timeout(self.timeout, response).await else {
+        let Ok(response) = timeout(self.timeout, self.silence.unless_silent(response)).await else {
             self.connection.invalidate(connection_number);
             return Err(ReqlError::Unknown(format!("no response within {:?}", self.timeout)));
         };
+        let response = response.ok_or_else(|| ReqlError::Unknown(SILENT.into()))?;
         let lacks_primary = |error: &ReqlError| error.is_failure_with("primary replica");
         if self.servers.url.hosts.len() > 1 && response.as_ref().is_err_and(lacks_primary) {
             self.connection.invalidate(connection_number);
@@ -142,12 +165,13 @@ impl Results {
         let pings = async {
             loop {
                 sleep(PING_INTERVAL).await;
-                let mut ping = self.connection.query(&json!(true), &json!({}));
-                self.client.supervise(self.connection_number, ping.next_batch::<bool>()).await?;
+                self.client.ping(self.connection_number, &self.connection).await?;
             }
         };
         tokio::select! {
-            batch = self.query.next_batch() => batch,
+            batch = self.client.silence.unless_silent(self.query.next_batch()) => {
+                batch.ok_or_else(|| ReqlError::Unknown(SILENT.into()))?
+            }
             failure = pings => failure,
         }
     }

@@ -9,6 +9,7 @@ use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
 
 use super::tables::{Shared, Tables};
+use super::watch_timeout::WatchTimeout;
 use crate::drivers::options::jittered;
 use crate::key::Key;
 
@@ -134,9 +135,10 @@ impl<T: Tables> Shared<T> {
 /// Polls the counters: often after a poll has found a change, and otherwise less often.
 pub(crate) async fn poll<T: Tables>(shared: &Shared<T>, fastest: Duration, slowest: Duration) {
     let mut pause = fastest;
+    let mut timeout = WatchTimeout::new();
     loop {
         // Errors are ignored: the next poll follows.
-        let is_quiet = shared.refresh().await != Ok(true);
+        let is_quiet = timeout.run(&shared.tables, shared.refresh()).await != Ok(true);
         pause = if is_quiet { (pause * 3 / 2).min(slowest) } else { fastest };
         tokio::time::sleep(jittered(pause)).await;
     }

@@ -194,6 +194,22 @@ impl<C: Connect> Pool<C> {
         Err(StoreError::Unavailable(why.into()))
     }
 
+    /// Closes the idle connections that are silent. No request gets one of them until it has answered its ping.
+    #[cfg(any(feature = "mysql", feature = "postgres"))]
+    pub(crate) async fn check_idle(&self)
+    where
+        C::Connection: sqlx::Connection,
+    {
+        let clears = self.idle.clears.load(Ordering::Relaxed);
+        let idle = std::mem::take(&mut *self.idle.connections.lock());
+        let pings = idle.into_iter().map(|(_, mut open)| async move {
+            if sqlx::Connection::ping(&mut open.connection).await.is_ok() {
+                self.idle.add_unless_cleared(open, clears);
+            }
+        });
+        crate::drivers::silence::detect(futures::future::join_all(pings), self.connection()).await;
+    }
+
     async fn take_until(&self, deadline: Instant) -> Result<PooledConnection<'_, C>, ConnectError> {
         let busy = |_| {
             ConnectError::Timeout(format!(
@@ -225,8 +241,7 @@ impl<C: Connect> Pool<C> {
         }
     }
 
-    /// If the caller stops waiting, the new connection becomes an idle one, unless a request has failed meanwhile: it may
-    /// then lead to a former primary.
+    /// If the caller stops waiting, the new connection becomes an idle one.
     async fn open(&self) -> Result<Open<C::Connection>, ConnectError> {
         let vacancy = self.vacancies.clone().acquire_owned().await;
         let vacancy = vacancy.expect("the pool's semaphore is never closed");
@@ -239,10 +254,8 @@ impl<C: Connect> Pool<C> {
             let target = connect.target();
             let connected = connect_within(&*connect, timeout).await;
             let opened = connected.map(|connection| Open { connection, target, _vacancy: vacancy });
-            if let Err(Ok(unclaimed)) = sender.send(opened)
-                && idle.clears.load(Ordering::Relaxed) == clears
-            {
-                idle.add(unclaimed);
+            if let Err(Ok(unclaimed)) = sender.send(opened) {
+                idle.add_unless_cleared(unclaimed, clears);
             }
         });
         receiver.await.unwrap_or_else(|_| Err(sqlx::Error::WorkerCrashed.into()))
@@ -253,6 +266,13 @@ impl<T> Idle<T> {
     fn add(&self, open: Open<T>) {
         self.connections.lock().push((Instant::now(), open));
         self.added.notify_one();
+    }
+
+    /// Drops the connection if a request has failed since there were this many clears: it may lead to a former primary.
+    fn add_unless_cleared(&self, open: Open<T>, clears: u64) {
+        if self.clears.load(Ordering::Relaxed) == clears {
+            self.add(open);
+        }
     }
 
     fn take(&self, target: Option<(u64, u64)>) -> Option<Open<T>> {

@@ -112,6 +112,10 @@ impl<T: Tables> Store for SqlStore<T> {
         self.0.tables.upgrade_layout().await
     }
 
+    async fn check_connections(&self) -> bool {
+        self.0.tables.check_connections().await
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         Ok(self.read(std::slice::from_ref(key)).await?.remove(0))
     }

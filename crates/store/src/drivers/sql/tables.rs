@@ -147,6 +147,11 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
         Ok(())
     }
 
+    /// See [`Store::check_connections`](crate::Store::check_connections).
+    async fn check_connections(&self) -> bool {
+        false
+    }
+
     /// Reads one or more keys, each in its partition.
     async fn get(&self, keys: &[(usize, &Key)]) -> Result<Vec<KeyRead>, StoreError>;
 

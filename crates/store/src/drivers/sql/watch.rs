@@ -13,6 +13,7 @@ use tokio::sync::{broadcast, watch};
 use super::change_poller::{NumberedChange, PollerGuard};
 use super::partitions;
 use super::tables::{CHANGES_READ_MAX, ChangeRange, Changes, Shared, Tables, number};
+use super::watch_timeout::WatchTimeout;
 use crate::cursor::Cursor;
 use crate::drivers::options::jittered;
 use crate::error::{StoreError, WatchError};
@@ -37,6 +38,7 @@ struct ChangeReader<T: Tables> {
     delay: Duration,
     /// Whether the last read found all changes that were known before it.
     is_up_to_date: bool,
+    timeout: WatchTimeout,
 }
 
 enum ReaderState<T: Tables> {
@@ -80,7 +82,8 @@ impl<T: Tables> ChangeReader<T> {
     ) -> Option<Self> {
         let positions = partitions::read(from, shared.tables.id(), T::PARTITIONS)?;
         let (updates, poller) = (shared.newest.subscribe(), shared.poller());
-        while shared.refresh().await.is_err() {
+        let mut timeout = WatchTimeout::new();
+        while timeout.run(&shared.tables, shared.refresh()).await.is_err() {
             tokio::time::sleep(jittered(RETRY_DELAY)).await;
         }
         Some(ChangeReader {
@@ -93,6 +96,7 @@ impl<T: Tables> ChangeReader<T> {
             ready: VecDeque::new(),
             delay,
             is_up_to_date: false,
+            timeout,
         })
     }
 
@@ -135,8 +139,9 @@ impl<T: Tables> ChangeReader<T> {
             return Ok(true);
         }
         let (partitions, limit) = (after.len(), CHANGES_READ_MAX.min(ROWS_MAX / after.len()));
+        let range = ChangeRange { prefix: &self.prefix, after, limit };
         let read =
-            self.shared.tables.changes(&ChangeRange { prefix: &self.prefix, after, limit }).await?;
+            self.timeout.run(&self.shared.tables, self.shared.tables.changes(&range)).await?;
         if read.len() != partitions {
             return Err(StopReason::Resync);
         }

@@ -160,8 +160,8 @@ impl FeedReader {
                 Ok(FeedState::Empty(watcher)) => {
                     self.ahead = 1;
                     // The position is checked again in any case, and more thoroughly if there is still no entry.
-                    let _ =
-                        tokio::time::timeout(jittered(RECHECK_INTERVAL), watcher.changed()).await;
+                    let changed = self.tree.feed_session.silence.unless_silent(watcher.changed());
+                    let _ = tokio::time::timeout(jittered(RECHECK_INTERVAL), changed).await;
                     self.is_next = false;
                 }
             }

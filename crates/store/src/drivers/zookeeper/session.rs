@@ -2,11 +2,13 @@
 
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::sync::Semaphore;
 use zookeeper_client::{Client, Connector, Error, MultiWriteError, SessionState, TlsOptions};
 
 use super::super::crypto_provider;
 use super::super::options::Tls;
+use super::super::silence::{SILENT, SilenceDetector};
 use super::super::single_flight::SingleFlight;
 use crate::{StoreError, StoreUrl};
 
@@ -23,6 +25,7 @@ pub(super) struct Session {
     servers: SessionConfig,
     sessions: SingleFlight<Client, Error>,
     requests: Semaphore,
+    pub(super) silence: SilenceDetector,
     /// Time limit of one request.
     pub(super) timeout: Duration,
 }
@@ -57,10 +60,21 @@ impl Session {
         let cluster = url.addresses(PORT).join(",");
         let servers = SessionConfig { connector, cluster, is_encrypted: tls.is_some() };
         let (sessions, requests) = (SingleFlight::new(), Semaphore::new(REQUESTS_MAX));
-        let session = Session { servers, sessions, requests, timeout };
+        let silence = SilenceDetector::new(timeout);
+        let session = Session { servers, sessions, requests, silence, timeout };
         let first = session.sessions.get(|| session.servers.clone().connect());
         tokio::time::timeout(timeout, first).await.map_err(|_| Error::Timeout)??;
         Ok(session)
+    }
+
+    /// Replaces the session if its connection is silent. The pings of the client library wait behind writes, so a shorter
+    /// limit for them would also give up a server with a slow disk.
+    pub(super) async fn check(&self) {
+        let session = self.sessions.get(|| self.servers.clone().connect());
+        // Without a session, it is being replaced already.
+        let Some(Ok((number, client))) = session.now_or_never() else { return };
+        let replace = async |_| self.sessions.invalidate(number);
+        self.silence.check(client.check_stat("/"), self.servers.clone().connect(), replace).await;
     }
 
     /// A client with a live session, and the number of the session. Waits until there is one.
@@ -96,13 +110,11 @@ impl Session {
             }
             answer
         };
-        match tokio::time::timeout(self.timeout, answered).await {
-            Ok(answer) => answer.map_err(|error| match after_sending(&error) {
-                StoreError::Unknown(why) => StoreError::Unavailable(why),
-                known => known,
-            }),
-            Err(_) => Err(StoreError::Unavailable(self.timeout_message())),
-        }
+        let answer = self.in_time(answered).await.map_err(StoreError::Unavailable)?;
+        answer.map_err(|error| match after_sending(&error) {
+            StoreError::Unknown(why) => StoreError::Unavailable(why),
+            known => known,
+        })
     }
 
     /// A client for a write, and the remaining time. Nothing was sent if this fails.
@@ -113,8 +125,7 @@ impl Session {
             let permit = self.requests.acquire().await;
             (self.client().await.1, permit.expect("it is never closed"))
         };
-        let ready = tokio::time::timeout(self.timeout, ready).await;
-        ready.map_err(|_| StoreError::Unavailable(self.timeout_message()))
+        self.in_time(ready).await.map_err(StoreError::Unavailable)
     }
 
     /// Waits for a write that was sent. Errors mean that it may have happened.
@@ -122,7 +133,7 @@ impl Session {
         &self,
         writing: impl Future<Output = Result<T, MultiWriteError>>,
     ) -> Result<T, MultiError> {
-        match tokio::time::timeout(self.timeout, writing).await {
+        match self.in_time(writing).await {
             Ok(Ok(done)) => Ok(done),
             Ok(Err(MultiWriteError::OperationFailed { index, source })) => {
                 let failed =
@@ -136,12 +147,16 @@ impl Session {
             Ok(Err(MultiWriteError::RequestFailed { source })) => {
                 Err(after_sending(&source).into())
             }
-            Err(_) => Err(StoreError::Unknown(self.timeout_message()).into()),
+            Err(why) => Err(StoreError::Unknown(why).into()),
         }
     }
 
-    fn timeout_message(&self) -> String {
-        format!("no answer within {} s", self.timeout.as_secs_f64())
+    /// The error says why there is no response.
+    async fn in_time<T>(&self, response: impl Future<Output = T>) -> Result<T, String> {
+        match tokio::time::timeout(self.timeout, self.silence.unless_silent(response)).await {
+            Ok(response) => response.ok_or_else(|| SILENT.to_owned()),
+            Err(_) => Err(format!("no answer within {} s", self.timeout.as_secs_f64())),
+        }
     }
 }
 
