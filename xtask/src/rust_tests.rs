@@ -129,6 +129,7 @@ pub(crate) fn sources(directory: &str, folder: &str) -> String {
         ("crates/cli", "tests") => {
             " docs/learn docs/operate docs/program docs/reference docs/use packaging/tenure.toml testing/linearizability"
         }
+        ("crates/database", "tests") => " docs/design/time-budget.md",
         ("crates/store", "src") => " docs/design/store.md",
         ("xtask", _) => " .github",
         _ => "",

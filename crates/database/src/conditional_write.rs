@@ -204,9 +204,11 @@ impl Context {
         if self.store.is_confirmed(key, revision) {
             return Ok(true);
         }
-        let (store, key) = (self.store.clone(), key.clone());
-        let confirm = async move { store.confirm(&key, revision).await };
-        let confirmed = self.scheduler.run(flows, confirm).await;
+        let confirmed =
+            self.read(flows, (key.clone(), revision), |store, (key, revision)| async move {
+                store.confirm(&key, revision).await
+            });
+        let confirmed = confirmed.await;
         self.note_response(&confirmed);
         confirmed.map_err(read_error)
     }

@@ -15,7 +15,7 @@ use crate::maintenance_timers::MaintenanceTimers;
 use crate::metrics::Metrics;
 use crate::options::{Scope, Settings};
 use crate::record::{Author, BASE_FORMAT, BadRecord};
-use crate::scheduler::{Batcher, Flows, Scheduler, WriteAttempt, Writer};
+use crate::scheduler::{Batcher, Flows, Hedger, Scheduler, WriteAttempt, Writer};
 use crate::status::Health;
 
 /// How long a request is tried before its caller gets an error.
@@ -35,6 +35,7 @@ pub(crate) struct Context {
     /// Calls other than watches must pass the scheduler.
     pub(crate) store: Arc<dyn Store>,
     pub(crate) scheduler: Arc<Scheduler>,
+    hedger: Arc<Hedger>,
     reads: Batcher<Key>,
     writes: Batcher<KeyWrite>,
     batch_keys_max: usize,
@@ -81,9 +82,11 @@ impl Context {
         let reached = Arc::new(ReachedLimits::default());
         let scheduler =
             Arc::new(Scheduler::new(store.calls_max(), runtime.clone(), reached.clone()));
+        let hedger = Arc::new(Hedger::new(store.clone(), runtime.clone()));
         Context {
-            reads: Batcher::new(store.clone(), scheduler.clone()),
-            writes: Batcher::new(Arc::new(Writer::new(store.clone())), scheduler.clone()),
+            reads: Batcher::new(hedger.clone(), scheduler.clone()),
+            writes: Batcher::new(Arc::new(Writer::new(hedger.clone())), scheduler.clone()),
+            hedger,
             batch_keys_max: store.batch_keys_max(),
             write_batches_from: match capabilities.driver {
                 // Earlier programs give the writes of one revision the same cursor, so their readers would miss changes.
@@ -175,11 +178,28 @@ impl Context {
         prefix: &Prefix,
         page: Page,
     ) -> Result<Listed, CallError> {
-        let (store, prefix) = (self.store.clone(), prefix.clone());
-        let list = async move { store.list(&prefix, page).await };
-        let listed = self.scheduler.run(flows, list).await;
+        let listed = self.read(flows, (prefix.clone(), page), |store, (prefix, page)| async move {
+            store.list(&prefix, page).await
+        });
+        let listed = listed.await;
         self.note_response(&listed);
         listed
+    }
+
+    /// Runs a call that changes nothing, and is not part of a batch.
+    pub(crate) async fn read<R, T, F>(
+        &self,
+        flows: &Flows,
+        request: R,
+        read: fn(Arc<dyn Store>, R) -> F,
+    ) -> Result<T, CallError>
+    where
+        R: Clone + Send + Sync + 'static,
+        T: Send + 'static,
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
+        let hedger = self.hedger.clone();
+        self.scheduler.run(flows, async move { hedger.read(request, read).await }).await
     }
 
     /// Waits before a failed read is repeated, or returns the error for its caller.

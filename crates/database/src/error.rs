@@ -51,11 +51,15 @@ impl From<StoreError> for CallError {
     }
 }
 
-/// The runtime has dropped the task of the call.
 impl From<RecvError> for CallError {
     fn from(_: RecvError) -> Self {
-        StoreError::Unknown("Tenure stopped waiting before the database responded".into()).into()
+        call_dropped().into()
     }
+}
+
+/// The runtime has dropped the task of a call.
+pub(crate) fn call_dropped() -> StoreError {
+    StoreError::Unknown("Tenure stopped waiting before the database responded".into())
 }
 
 impl From<CallError> for OpenError {

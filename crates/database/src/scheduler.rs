@@ -19,13 +19,15 @@
 //!
 //! A call fails without being sent if all its flows are full, or if it gets no slot within `WAIT_MAX`. Once it has a
 //! slot, it runs to its end, even if its caller leaves. A driver closes the connection of an interrupted call, and a
-//! new connection takes many round trips, so a few clients with short timeouts would slow down all others.
+//! new connection takes many round trips, so a few clients with short timeouts would slow down all others. `hedger.rs`
+//! keeps a silent connection from occupying a slot until the driver's time limit.
 
 mod batch_queue;
 mod batchable;
 mod batcher;
 pub(crate) mod delays;
 mod flow;
+mod hedger;
 mod queue;
 
 use std::sync::Arc;
@@ -40,10 +42,11 @@ use tenure_runtime::{Moment, Runtime};
 use tenure_store::StoreError;
 use tokio::sync::oneshot;
 
-use crate::error::CallError;
+use crate::error::{CallError, call_dropped};
 pub(crate) use batchable::{WriteAttempt, Writer};
 pub(crate) use batcher::Batcher;
 pub(crate) use flow::{Activity, Flow, Flows};
+pub(crate) use hedger::Hedger;
 use queue::{CallOrder, CallQueue, QUEUED_MAX};
 
 /// How long a call waits for its slot.
@@ -93,17 +96,7 @@ impl Scheduler {
         call: impl Future<Output = Result<T, StoreError>> + Send + 'static,
     ) -> Result<T, CallError> {
         let slot = self.slot(&self.call(flows, false)).await?;
-        self.run_detached(async move { slot.run(call).await }).await
-    }
-
-    /// Runs a call in a task, which continues if this future is dropped.
-    async fn run_detached<T: Send + 'static>(
-        &self,
-        call: impl Future<Output = Result<T, CallError>> + Send + 'static,
-    ) -> Result<T, CallError> {
-        let (sender, result) = oneshot::channel();
-        self.runtime.spawn(Box::pin(async move { drop(sender.send(call.await)) }));
-        result.await?
+        run_detached(&*self.runtime, async move { slot.run(call).await }).await?
     }
 
     fn call<'a>(&self, flows: &'a Flows, is_write: bool) -> Call<'a> {
@@ -156,6 +149,16 @@ impl Scheduler {
             }
         }
     }
+}
+
+/// Runs a call in a task, which continues if this future is dropped.
+async fn run_detached<T: Send + 'static>(
+    runtime: &dyn Runtime,
+    call: impl Future<Output = T> + Send + 'static,
+) -> Result<T, StoreError> {
+    let (sender, result) = oneshot::channel();
+    runtime.spawn(Box::pin(async move { drop(sender.send(call.await)) }));
+    result.await.map_err(|_| call_dropped())
 }
 
 impl CallSlot {

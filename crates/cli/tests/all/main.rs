@@ -63,6 +63,8 @@ mod serving;
 #[cfg(feature = "all-tests")]
 mod settings;
 #[cfg(feature = "all-tests")]
+mod silent_database;
+#[cfg(feature = "all-tests")]
 mod tables;
 #[cfg(feature = "all-tests")]
 mod terminal;

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tenure_store::{Expected, Found, Key, KeyWrite, Store, StoreError, Written};
 
+use super::Hedger;
+
 /// A result for each request of a batch. `None`: it was skipped, and must be sent alone.
 type Responses<T> = Result<Vec<Option<T>>, StoreError>;
 
 pub(crate) trait Batchable: Clone + Send + Sync + 'static {
     type Response: Send;
     /// What executes these requests.
-    type Target: ?Sized + Send + Sync;
+    type Target: Send + Sync;
     const IS_WRITE: bool;
 
     fn value_bytes(&self) -> usize;
@@ -29,9 +31,9 @@ pub(crate) trait Batchable: Clone + Send + Sync + 'static {
     ) -> impl Future<Output = Responses<Self::Response>> + Send;
 }
 
-/// A store, and the keys that have a write in flight.
+/// Sends writes. A key has at most one in flight that could wait for its row, since each of them would occupy a slot.
 pub(crate) struct Writer {
-    store: Arc<dyn Store>,
+    hedger: Arc<Hedger>,
     in_flight: Mutex<BTreeSet<Key>>,
 }
 
@@ -52,23 +54,23 @@ struct InFlight<'a> {
 /// A read.
 impl Batchable for Key {
     type Response = Found;
-    type Target = dyn Store;
+    type Target = Hedger;
     const IS_WRITE: bool = false;
 
     fn value_bytes(&self) -> usize {
         0
     }
 
-    async fn send(&self, store: &dyn Store) -> Result<Found, StoreError> {
-        store.get(self).await
+    async fn send(&self, hedger: &Hedger) -> Result<Found, StoreError> {
+        hedger.read(self.clone(), |store, key| async move { store.get(&key).await }).await
     }
 
     /// Reads of one key share a result, which is from after the arrival of each.
-    async fn send_all(keys: Vec<Key>, store: &dyn Store) -> Responses<Found> {
-        let mut distinct = keys.clone();
-        distinct.sort_unstable();
-        distinct.dedup();
-        let found = store.get_batch(&distinct).await?;
+    async fn send_all(keys: Vec<Key>, hedger: &Hedger) -> Responses<Found> {
+        let distinct: Arc<[Key]> = BTreeSet::from_iter(&keys).into_iter().cloned().collect();
+        let found = hedger
+            .read(distinct.clone(), |store, keys| async move { store.get_batch(&keys).await });
+        let found = found.await?;
         Ok(keys.iter().map(|key| found[distinct.binary_search(key).ok()?].clone()).collect())
     }
 }
@@ -84,27 +86,32 @@ impl Batchable for KeyWrite {
 
     async fn send(&self, writer: &Writer) -> Result<WriteAttempt, StoreError> {
         let mut in_flight = InFlight { writer, keys: Vec::new() };
-        if !in_flight.add(&self.key) {
+        if !in_flight.add(self) {
             return Ok(WriteAttempt::Blocked);
         }
-        if !writer.skips_if_locked(self) {
-            return self.send_alone(&*writer.store).await.map(WriteAttempt::Sent);
-        }
-        let written = writer.store.write_batch(std::slice::from_ref(self)).await?;
+        let writes = Arc::from([self.clone()]);
+        let written = if writer.skips_if_locked(self) {
+            writer.hedger.write(writes, write_batch).await?
+        } else {
+            writer.hedger.write(writes, write_alone).await?
+        };
         Ok(written[0].map_or(WriteAttempt::Blocked, WriteAttempt::Sent))
     }
 
     async fn send_all(writes: Vec<KeyWrite>, writer: &Writer) -> Responses<WriteAttempt> {
         let mut in_flight = InFlight { writer, keys: Vec::new() };
         let mut results = vec![Some(WriteAttempt::Blocked); writes.len()];
-        let free = writes.into_iter().enumerate().filter(|(_, it)| in_flight.add(&it.key));
+        let mut keys = BTreeSet::new();
+        let mut is_free = |write: &KeyWrite| keys.insert(write.key.clone()) && in_flight.add(write);
+        let free = writes.into_iter().enumerate().filter(|(_, write)| is_free(write));
         let (indexes, writes): (Vec<_>, Vec<_>) = free.unzip();
         if writes.is_empty() {
             return Ok(results);
         }
-        let written = writer.store.write_batch(&writes).await?;
+        let writes = Arc::<[KeyWrite]>::from(writes);
+        let written = writer.hedger.write(writes.clone(), write_batch).await?;
         assert_eq!(written.len(), writes.len(), "a batch has a result for each write");
-        for ((index, write), written) in indexes.into_iter().zip(&writes).zip(written) {
+        for ((index, write), written) in indexes.into_iter().zip(&*writes).zip(written) {
             let is_locked = written.is_none() && writer.skips_if_locked(write);
             if !is_locked {
                 results[index] = written.map(WriteAttempt::Sent);
@@ -114,22 +121,33 @@ impl Batchable for KeyWrite {
     }
 }
 
+async fn write_batch(store: Arc<dyn Store>, writes: Arc<[KeyWrite]>) -> Responses<Written> {
+    store.write_batch(&writes).await
+}
+
+async fn write_alone(store: Arc<dyn Store>, writes: Arc<[KeyWrite]>) -> Responses<Written> {
+    Ok(vec![Some(writes[0].send_alone(&*store).await?)])
+}
+
 impl Writer {
-    pub(crate) fn new(store: Arc<dyn Store>) -> Self {
-        Writer { store, in_flight: Mutex::default() }
+    pub(crate) fn new(hedger: Arc<Hedger>) -> Self {
+        Writer { hedger, in_flight: Mutex::default() }
     }
 
     fn skips_if_locked(&self, write: &KeyWrite) -> bool {
-        write.expected != Expected::Absent && self.store.skips_locked_rows()
+        write.expected != Expected::Absent && self.hedger.store.skips_locked_rows()
     }
 }
 
 impl InFlight<'_> {
-    /// False: the key has a write in flight already.
-    fn add(&mut self, key: &Key) -> bool {
-        let is_free = self.writer.in_flight.lock().insert(key.clone());
+    /// False: the write must wait for one of its key that is in flight.
+    fn add(&mut self, write: &KeyWrite) -> bool {
+        if self.writer.skips_if_locked(write) {
+            return true;
+        }
+        let is_free = self.writer.in_flight.lock().insert(write.key.clone());
         if is_free {
-            self.keys.push(key.clone());
+            self.keys.push(write.key.clone());
         }
         is_free
     }

@@ -14,7 +14,7 @@ use crate::scheduler::batch_queue::{BatchQueue, MemberId};
 use crate::scheduler::batchable::Batchable;
 use crate::scheduler::delays::BATCH_DELAY_MAX;
 use crate::scheduler::flow::{Activity, Flows};
-use crate::scheduler::{Call, CallSlot, Scheduler};
+use crate::scheduler::{Call, CallSlot, Scheduler, run_detached};
 
 /// A larger value gains little from a batch, and would slow down the others.
 const BATCHED_VALUE_BYTES_MAX: usize = BATCH_BYTES_MAX / 8;
@@ -92,7 +92,7 @@ impl<R: Batchable> Batcher<R> {
         let request = request.clone();
         let target = self.target.clone();
         let call = async move { slot.borrow().run(request.send(&target)).await };
-        self.scheduler.run_detached(call).await
+        run_detached(&*self.scheduler.runtime, call).await?
     }
 
     async fn execute_in_batch(

@@ -99,21 +99,30 @@ impl Sessions {
             match self.write_record(flows, id, &next, Expected::Revision(revision)).await {
                 WriteOutcome::Written(revision) => {
                     self.observe_own_write(id, revision, next, started_at);
-                    let has_bug = self.context.has(InjectedBug::PromisesFromAnswer);
-                    let until = if has_bug { self.context.now() + ttl } else { started_at + ttl };
-                    // The process may have been suspended since.
-                    if until <= self.context.now() {
-                        return Err(SessionError::Submit(SubmitError::Unknown));
-                    }
-                    return Ok((until, ttl));
                 }
-                WriteOutcome::Overwritten | WriteOutcome::Conflict => entry.state.lock().row = None,
+                // It was executed. Another write could lose its response in the same way.
+                WriteOutcome::Overwritten => {
+                    entry.state.lock().row = None;
+                    self.row(flows, id, &entry).await.map_err(SessionError::Submit)?;
+                    self.note_own_keep_alive(id, started_at + ttl);
+                }
+                WriteOutcome::Conflict => {
+                    entry.state.lock().row = None;
+                    if self.context.now().since(requested_at) < REQUEST_TIMEOUT {
+                        continue;
+                    }
+                    return Err(SessionError::Submit(SubmitError::Unknown));
+                }
                 WriteOutcome::Failed(error) => return Err(SessionError::Submit(error)),
                 WriteOutcome::Unknown => return Err(SessionError::Submit(SubmitError::Unknown)),
             }
-            if self.context.now().since(requested_at) >= REQUEST_TIMEOUT {
+            let has_bug = self.context.has(InjectedBug::PromisesFromAnswer);
+            let until = if has_bug { self.context.now() + ttl } else { started_at + ttl };
+            // The process may have been suspended since.
+            if until <= self.context.now() {
                 return Err(SessionError::Submit(SubmitError::Unknown));
             }
+            return Ok((until, ttl));
         }
     }
 
@@ -179,7 +188,11 @@ impl Sessions {
         record: SessionRecord,
         started_at: Moment,
     ) {
-        let until = started_at + record.ttl;
+        self.note_own_keep_alive(id, started_at + record.ttl);
+        self.observe(id, revision, record);
+    }
+
+    fn note_own_keep_alive(&self, id: SessionId, until: Moment) {
         let entry = self.entry(id);
         let mut state = entry.state.lock();
         let before = state.valid_until;
@@ -189,7 +202,6 @@ impl Sessions {
             let now = self.context.now();
             self.context.metrics.keep_alive(now, before.since(now));
         }
-        self.observe(id, revision, record);
     }
 
     /// Extends a session. Returns its TTL and the grants that it lost recently.

@@ -70,10 +70,11 @@ impl Watcher {
         let store = &self.context.store;
         loop {
             let observed = self.progress.borrow().as_ref().map(|it| store.position(&it.cursor));
-            let reader = store.clone();
-            let read = async move { reader.latest_cursor().await };
-            let cursor = self.context.scheduler.run(&Flow::CATCH_UP.into(), read).await;
-            let Some(cursor) = cursor? else { return Ok(None) };
+            let flows = &Flow::CATCH_UP.into();
+            let cursor = self
+                .context
+                .read(flows, (), |store, ()| async move { store.latest_cursor().await });
+            let Some(cursor) = cursor.await? else { return Ok(None) };
             let latest = store.position(&cursor);
             match observed {
                 Some(observed) if latest.includes(&observed) => return Ok(Some(latest)),

@@ -1,6 +1,7 @@
 //! Requests that share a call of the database.
 
 mod batching_store;
+mod late_calls;
 mod locked_rows;
 
 use std::sync::Arc;

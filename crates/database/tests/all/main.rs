@@ -8,6 +8,7 @@
 )]
 
 mod batches;
+mod budget;
 mod checkpoints;
 mod counted_store;
 #[cfg(feature = "databases")]

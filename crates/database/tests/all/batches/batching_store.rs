@@ -84,6 +84,10 @@ impl Store for BatchingStore {
         self.driver == "postgres"
     }
 
+    async fn check_connections(&self) -> bool {
+        self.skips_locked_rows()
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         self.read().await.get(key).await
     }
