@@ -306,6 +306,16 @@ impl Checker {
         });
     }
 
+    /// A fault of a run with one fault at a time is over.
+    pub(crate) fn fault_ended(&self) {
+        self.state.lock().liveness.fault_ended(self.world.now());
+    }
+
+    /// An acquire without a wait, which began at this true time, has its result.
+    pub(crate) fn attempt_answered(&self, client: usize, began: u64) {
+        self.check(|state, now| state.liveness.attempt_answered(client, began, now));
+    }
+
     /// A call of the library failed.
     pub fn call_failed(&self, client: usize, error: &dyn std::error::Error) {
         self.check(|state, _| state.liveness.not_served(client, error));

@@ -23,6 +23,7 @@ use tokio::sync::{oneshot, watch};
 
 use crate::check::Checker;
 use crate::rng::Rng;
+use crate::wire::Wires;
 use crate::world::{Node, World};
 use balancer::Balancer;
 use host::RequestHost;
@@ -41,6 +42,8 @@ pub struct Deployment {
     pub checker: Checker,
     /// Whether nodes are ever paused.
     pub has_pauses: bool,
+    /// The connections of the library.
+    pub(crate) client_wires: Arc<Wires>,
     servers: Arc<Vec<Mutex<Server>>>,
     /// How many of them have an address. The others, which come last, are programs with an engine of their own.
     shared_servers: usize,
@@ -128,6 +131,7 @@ impl Deployment {
             .map(|node| Mutex::new(Server { node, engine: None, is_restarting: false }));
         let servers = Arc::new(servers.collect());
         Deployment {
+            client_wires: Wires::new(world.clone()),
             world,
             checker,
             has_pauses: true,

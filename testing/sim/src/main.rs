@@ -19,7 +19,7 @@ struct Arguments {
     lines: usize,
 }
 
-const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--crowded] [--clocks-apart N] [--calm | --minority] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--roster] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
+const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--crowded] [--clocks-apart N] [--calm | --minority | --one-fault] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--roster] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
 
   --seed N              replays one seed and shows the end of its trace
   --seeds COUNT         runs this many seeds, beginning with --seed or 0
@@ -29,6 +29,7 @@ const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-wri
   --clocks-apart N      largest error of a clock's rate, in millionths; the rules allow for 5000
   --calm                no faults
   --minority            only a minority of the servers fails, and clients must be served all the time
+  --one-fault           one passing fault at a time on any link, and clients must be served all the time
   --single              no client requests several locks at once
   --nested              clients take locks under other locks, in any order
   --jobs                clients start scheduled jobs
@@ -70,6 +71,7 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--lost-disks" => arguments.plan.lost_disks = true,
             "--calm" => arguments.plan.faults = FaultLevel::None,
             "--minority" => arguments.plan.faults = FaultLevel::Minority,
+            "--one-fault" => arguments.plan.faults = FaultLevel::OneFault,
             "--single" => arguments.plan.many = false,
             "--nested" => arguments.plan.workload = WorkloadKind::NestedLocks,
             "--jobs" => arguments.plan.workload = WorkloadKind::Jobs,

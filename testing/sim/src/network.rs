@@ -14,6 +14,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc;
 
 use crate::rng::Rng;
+use crate::wire::{Extent, WireState};
 use crate::world::World;
 
 /// Between two checks whether a link is open again.
@@ -61,6 +62,8 @@ struct Content {
     carried: bool,
     /// Nothing more arrives.
     ended: bool,
+    /// The same, but neither end is told.
+    is_silent: bool,
     reader: Option<Waker>,
 }
 
@@ -138,6 +141,17 @@ impl Network {
         }
     }
 
+    /// Lets open connections fall silent or closes them, each direction by itself.
+    pub(crate) fn fail(&self, extent: Extent, state: WireState) {
+        let pipes = self.0.state.lock().pipes.iter().filter_map(Weak::upgrade).collect();
+        for pipe in extent.choose::<Arc<Pipe>>(&self.0.world, pipes) {
+            let mut content = pipe.content.lock();
+            content.is_silent |= state == WireState::Silent;
+            content.ended |= state == WireState::Closed;
+            content.wake_reader();
+        }
+    }
+
     fn listen(&self, node: u64) -> NodeTransport {
         let (listening, calls) = mpsc::unbounded_channel();
         self.0.state.lock().listening.insert(node, listening);
@@ -181,7 +195,7 @@ impl Network {
                 content.carried = false;
                 return;
             }
-            if !content.ended {
+            if !content.ended && !content.is_silent {
                 content.arrived.extend(sent);
                 content.wake_reader();
             }
@@ -204,7 +218,7 @@ impl Network {
             world.sleep(news).await;
             network.travel(pipe.from, pipe.to).await;
             let mut content = pipe.content.lock();
-            content.ended = true;
+            content.ended |= !content.is_silent;
             content.wake_reader();
         });
     }

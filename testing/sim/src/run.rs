@@ -52,7 +52,7 @@ pub fn run(seed: u64, plan: &Plan, traced: bool) -> Report {
     let checker = Checker::new(world.clone(), factory.clone());
     match plan.faults {
         FaultLevel::None => checker.expect_punctuality(),
-        FaultLevel::Minority => checker.expect_liveness(),
+        FaultLevel::Minority | FaultLevel::OneFault => checker.expect_liveness(),
         FaultLevel::All => {}
     }
     if plan.lost_writes {
@@ -95,7 +95,7 @@ impl RunState {
         let nodes: Vec<Node> = (0..drawn.scopes.len())
             .map(|n| world.add_node(&format!("server {n}"), drawn.clock(&world)))
             .collect();
-        let has_pauses = drawn.pauses.one_in > 0;
+        let has_pauses = drawn.pauses.one_in > 0 || drawn.level == FaultLevel::OneFault;
         // A cluster responds some time after the moment that the log records.
         let exact = !has_pauses && factory.cluster().is_none();
         let (shared, network) = (drawn.shared_servers(), drawn.client_network.clone());

@@ -5,6 +5,7 @@
 //! that started it: a node that is paused or crashes does not stop what it has sent. A write whose response was lost
 //! may take effect minutes later. Its condition is checked at that moment.
 
+mod driver;
 mod faults;
 mod table;
 mod watch;
@@ -28,19 +29,22 @@ use tokio::sync::{Notify, broadcast, oneshot};
 pub use faults::Faults;
 pub use table::Commit;
 
+use crate::wire::Wires;
 use crate::world::World;
+use driver::Driver;
 use faults::{ReadOutcome, WriteOutcome};
 use table::Table;
 
 /// Messages a slow subscriber may be behind.
 const MESSAGES_MAX: usize = 1_024;
 
-/// The database. Clones are connections to the same one.
+/// The database, and the driver of one process. Clones share both.
 #[derive(Clone)]
-pub struct SimStore(Arc<Inner>);
+pub struct SimStore(Arc<Inner>, Arc<Driver>);
 
 struct Inner {
     world: World,
+    wires: Arc<Wires>,
     table: Mutex<Table>,
     faults: Mutex<Faults>,
     /// If not, the position or order of a change says nothing about other keys.
@@ -60,7 +64,8 @@ impl SimStore {
         witness: impl Fn(&Commit) + Send + Sync + 'static,
     ) -> Self {
         let table = Mutex::new(Table::new(faults.counts_per_key));
-        SimStore(Arc::new(Inner {
+        Self::with_new_driver(Arc::new(Inner {
+            wires: Wires::new(world.clone()),
             world,
             table,
             shows_all_changes: faults.swallowed == 0,
@@ -69,6 +74,16 @@ impl SimStore {
             messages: broadcast::Sender::new(MESSAGES_MAX),
             witness: Box::new(witness),
         }))
+    }
+
+    /// The same database for another process.
+    pub fn connect(&self) -> Self {
+        Self::with_new_driver(self.0.clone())
+    }
+
+    /// The connections of all processes.
+    pub(crate) fn wires(&self) -> &Wires {
+        &self.0.wires
     }
 
     /// Replaces the faults. Operations in progress keep theirs.
@@ -102,6 +117,13 @@ impl SimStore {
     /// The current rows, for checks at the end.
     pub fn rows(&self) -> Vec<(Key, Bytes)> {
         self.0.table.lock().all()
+    }
+
+    /// The driver has a pool if the database resembles those with SQL.
+    fn with_new_driver(inner: Arc<Inner>) -> Self {
+        let has_pool = inner.faults.lock().counts_per_key;
+        let driver = Driver::new(inner.world.clone(), inner.wires.clone(), has_pool);
+        SimStore(inner, Arc::new(driver))
     }
 
     fn faults(&self) -> Faults {
@@ -140,8 +162,12 @@ impl SimStore {
 
     async fn send(&self, writes: Vec<KeyWrite>) -> Result<Vec<Written>, StoreError> {
         let (sender, receiver) = oneshot::channel();
-        self.0.world.spawn(self.clone().write(writes, sender));
-        receiver.await.unwrap_or_else(|_| Err(StoreError::Unknown("the end".to_owned())))
+        let call = async {
+            self.0.world.spawn(self.clone().write(writes, sender));
+            receiver.await.ok()
+        };
+        let response = self.1.call(call).await.flatten();
+        response.unwrap_or_else(|| Err(StoreError::Unknown("no response".to_owned())))
     }
 
     /// The writes of one call, executed by the world.
@@ -192,7 +218,7 @@ impl SimStore {
     ) -> Result<T, StoreError> {
         let (sender, receiver) = oneshot::channel();
         let store = self.clone();
-        self.0.world.spawn(async move {
+        let execute = async move {
             let world = &store.0.world;
             let faults = store.faults();
             let now = world.now();
@@ -207,8 +233,13 @@ impl SimStore {
                 Ok(seen)
             };
             let _ = sender.send(seen);
-        });
-        receiver.await.unwrap_or_else(|_| Err(StoreError::Unavailable("the end".to_owned())))
+        };
+        let call = async {
+            self.0.world.spawn(execute);
+            receiver.await.ok()
+        };
+        let response = self.1.call(call).await.flatten();
+        response.unwrap_or_else(|| Err(StoreError::Unavailable("no response".to_owned())))
     }
 }
 
@@ -226,6 +257,10 @@ impl Store for SimStore {
             value_bytes_max: VALUE_BYTES_MAX,
             warnings: Vec::new(),
         }
+    }
+
+    async fn check_connections(&self) -> bool {
+        self.1.check_connections().await
     }
 
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {

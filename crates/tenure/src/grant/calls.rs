@@ -77,14 +77,19 @@ pub(super) fn convert(
     wait: Duration,
 ) -> BoxFuture<'static, Result<(Grant, Validity), Failure>> {
     Box::pin(async move {
-        let (wait, hold) =
-            (Some(Seconds(wait.min(limits::WAIT_MAX))), Some(Seconds(wait.min(HOLD_MAX))));
-        let call =
-            Convert { name, body: ConvertRequest { lease: grant.secret, mode, wait, hold }, token };
+        let wait = wait.min(limits::WAIT_MAX);
+        let wait_end = client.now() + wait;
+        let hold = Some(Seconds(wait.min(HOLD_MAX)));
+        let body = ConvertRequest { lease: grant.secret, mode, wait: Some(Seconds(wait)), hold };
+        let mut call = Convert { name, body, token };
         loop {
             let sent = client.now();
             match while_held(&client, &grant, &call).await {
                 Err(failure) if matches!(failure.denial(), Some(Denied::Waiting(_))) => {}
+                // Another server has ended the wait. An error would cost the caller its shared grant.
+                Err(failure) if matches!(failure.denial(), Some(Denied::Finished(..))) => {
+                    call.body.wait = Some(Seconds(wait_end.since(client.now())));
+                }
                 answer => {
                     return answer
                         .map(|answer| (answer.clone(), Validity::of_grant(sent, &answer)));

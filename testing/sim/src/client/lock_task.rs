@@ -22,25 +22,27 @@ pub struct TaskLimits {
     pub holds_for: Duration,
     /// Whether a task may request several locks at once.
     pub many: bool,
+    /// Whether the library reports a loss its default grace early. That would hide a validity that is too long.
+    pub has_grace: bool,
 }
 
 impl TaskLimits {
     /// TTLs that many faults outlast.
     pub fn short(many: bool) -> Self {
         let seconds = Duration::from_secs;
-        TaskLimits { ttls: seconds(1)..=seconds(6), holds_for: seconds(5), many }
+        TaskLimits { ttls: seconds(1)..=seconds(6), holds_for: seconds(5), many, has_grace: false }
     }
 
     /// The default TTL of the library, and tasks that outlast it.
     pub fn long(many: bool) -> Self {
         let ttl = SESSION_TTL_DEFAULT;
-        TaskLimits { ttls: ttl..=ttl, holds_for: ttl * 2, many }
+        TaskLimits { ttls: ttl..=ttl, holds_for: ttl * 2, many, has_grace: false }
     }
 
     /// One TTL, and tasks that would not end a disagreement with the storage in time by themselves.
     pub fn outlasting_two_ttls(many: bool) -> Self {
         let ttl = Duration::from_secs(3);
-        TaskLimits { ttls: ttl..=ttl, holds_for: ttl * 5, many }
+        TaskLimits { ttls: ttl..=ttl, holds_for: ttl * 5, many, has_grace: false }
     }
 
     /// Returns a random TTL.

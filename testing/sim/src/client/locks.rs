@@ -51,7 +51,7 @@ impl Client {
     /// Connects the library, with a random TTL for its session.
     pub(super) async fn connect(&self) -> Tenure {
         let ttl = self.with_rng(|rng| self.limits.ttl(rng));
-        self.deployment.connect(&self.node, self.url, ttl, self.bug).await
+        self.deployment.connect(&self.node, self.url, ttl, self.limits.has_grace, self.bug).await
     }
 
     /// Returns the task from its journal, or a new one.
@@ -96,6 +96,7 @@ impl Client {
         task: &LockTask,
         acquiring: impl Future<Output = Result<G, AcquireError>>,
     ) -> Option<G> {
+        let began = self.deployment.world.now();
         let acquired = match task.gives_up_after {
             None => acquiring.await,
             Some(patience) => tokio::select! {
@@ -107,6 +108,9 @@ impl Client {
                 }
             },
         };
+        if task.wait.is_zero() {
+            self.deployment.checker.attempt_answered(self.number, began);
+        }
         match acquired {
             Ok(grant) => return Some(grant),
             Err(AcquireError::Other(error)) if !is_finished(&error) => self.note_failure(&error),

@@ -11,6 +11,7 @@ use tenure_service::{Backend, Service};
 
 use super::host::RequestHost;
 use super::{Deployment, NoResponse};
+use crate::wire::{Wire, WireState};
 use crate::world::Node;
 
 /// Between two attempts of a client to start.
@@ -40,8 +41,16 @@ struct Connection {
     addresses: Addresses,
     /// Its place in the URL.
     address: usize,
-    /// The server at the other end, and the life of its node that accepted the connection.
-    peer: Arc<Mutex<Option<(usize, Node)>>>,
+    peer: Arc<Mutex<Option<Peer>>>,
+}
+
+/// The other end of a connection.
+#[derive(Clone)]
+struct Peer {
+    server: usize,
+    /// The life of its node that accepted the connection.
+    life: Node,
+    wire: Arc<Wire>,
 }
 
 impl Deployment {
@@ -51,6 +60,7 @@ impl Deployment {
         client: &Node,
         url: Url,
         session_ttl: Duration,
+        has_grace: bool,
         bug: Option<InjectedBug>,
     ) -> Tenure {
         let addresses = Addresses { deployment: self.clone(), client: client.clone(), url };
@@ -58,8 +68,9 @@ impl Deployment {
         loop {
             // The default note names the real process, which differs between two runs of a seed.
             let settings = Tenure::at("").session_ttl(session_ttl).note("simulated");
-            // A grace would hide a validity that is too long. With the allowance, a short wait outlasts an election.
-            let settings = settings.grace(Duration::ZERO).wait_allowance(tenure::RETRY_DEFAULT);
+            let settings = if has_grace { settings } else { settings.grace(Duration::ZERO) };
+            // With the allowance, a short wait outlasts an election.
+            let settings = settings.wait_allowance(tenure::RETRY_DEFAULT);
             match simulation::connect(settings, runtime.clone(), network.clone(), bug).await {
                 Ok(tenure) => return tenure,
                 Err(_) => client.sleep(CONNECT_RETRY_DELAY).await,
@@ -67,11 +78,15 @@ impl Deployment {
         }
     }
 
-    /// Whether a client has learned that its connection to this life of a server is closed. A server closes its
-    /// connections when it is not ready.
-    fn has_closed(&self, server: usize, life: &Node) -> bool {
+    /// Whether a client has learned that its connection is closed. A server closes its connections when it is not ready.
+    fn has_closed(&self, peer: &Peer) -> bool {
         let is_unready = |backend: Arc<dyn Backend>| !backend.status().ready;
-        !self.is_silent(server) && (life.is_dead() || self.backend(server).is_none_or(is_unready))
+        let has_ended = peer.life.is_dead() || self.backend(peer.server).is_none_or(is_unready);
+        match peer.wire.state() {
+            WireState::Open => has_ended && !self.is_silent(peer.server),
+            WireState::Silent => false,
+            WireState::Closed => true,
+        }
     }
 }
 
@@ -92,7 +107,7 @@ impl Link for Connection {
     fn exchange(&self, work: ServerTask) -> BoxFuture<'static, Result<(), LinkError>> {
         let connection = self.clone();
         Box::pin(async move {
-            let to = connection.server().ok_or(LinkError::Refused)?;
+            let peer = connection.peer().ok_or(LinkError::Refused)?;
             let Addresses { deployment, client, .. } = connection.addresses;
             let at_server = deployment.clone();
             let serve = move |node: Node, backend: Arc<dyn Backend>| {
@@ -100,7 +115,12 @@ impl Link for Connection {
                     Arc::new(RequestHost::new(at_server, node.clone(), backend.format_version()));
                 work(Service::with_runtime(backend, host, Arc::new(node)))
             };
-            deployment.exchange(&client, to, serve).await.map_err(|why| match why {
+            let exchange = deployment.exchange(&client, peer.server, serve);
+            let response = match deployment.is_at(&client, peer.server) {
+                true => exchange.await,
+                false => peer.wire.carry(exchange).await.unwrap_or(Err(NoResponse::Unknown)),
+            };
+            response.map_err(|why| match why {
                 NoResponse::ServerDown => LinkError::Refused,
                 NoResponse::Unknown => LinkError::Broken,
             })
@@ -109,14 +129,12 @@ impl Link for Connection {
 }
 
 impl Connection {
-    /// The server at the other end. Connects if necessary; `None` if the load balancer has no server.
-    fn server(&self) -> Option<usize> {
+    /// Connects if necessary; `None` if the load balancer has no server.
+    fn peer(&self) -> Option<Peer> {
         let Addresses { deployment, client, url } = &self.addresses;
         let mut peer = self.peer.lock();
-        if let Some((server, life)) = &*peer
-            && !deployment.has_closed(*server, life)
-        {
-            return Some(*server);
+        if let Some(peer) = peer.as_ref().filter(|peer| !deployment.has_closed(peer)) {
+            return Some(peer.clone());
         }
         let server = match url {
             Url::All => self.address,
@@ -127,7 +145,8 @@ impl Connection {
             }
         };
         deployment.world.log(|| format!("node {} connects to server {server}", client.id().0));
-        *peer = Some((server, deployment.server(server).lock().node.clone()));
-        Some(server)
+        let life = deployment.server(server).lock().node.clone();
+        *peer = Some(Peer { server, life, wire: deployment.client_wires.connect() });
+        peer.clone()
     }
 }

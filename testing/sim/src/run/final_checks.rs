@@ -100,7 +100,8 @@ impl RunState {
             let servers = (0..deployment.shared_servers()).cycle();
             for (name, server) in LOCKS.iter().chain([&POOL.0]).zip(servers) {
                 if stuck.is_ok() {
-                    let tenure = deployment.connect(&node, Url::One(server), PROBE_TTL, None).await;
+                    let tenure =
+                        deployment.connect(&node, Url::One(server), PROBE_TTL, false, None).await;
                     stuck = probe_one(&deployment.world, &tenure, name, grace).await;
                 }
             }

@@ -5,6 +5,7 @@ mod lost_disks;
 mod lost_writes;
 mod members;
 mod minority;
+mod one_fault;
 mod operator;
 mod partitions;
 pub(super) mod silence;
@@ -23,8 +24,10 @@ const OUTAGE_MAX: Duration = Duration::from_secs(15);
 
 /// Starts everything that was drawn for this run.
 pub(super) fn start(state: &RunState, drawn: &Drawn) {
-    if drawn.level == FaultLevel::Minority {
-        minority::fail(state);
+    match drawn.level {
+        FaultLevel::Minority => minority::fail(state),
+        FaultLevel::OneFault => one_fault::repeat(state),
+        FaultLevel::None | FaultLevel::All => {}
     }
     if let Some(longest) = drawn.silences {
         silence::repeat(state, drawn.clone(), longest);

@@ -26,8 +26,16 @@ pub enum FaultLevel {
     None,
     /// A minority of the servers fails, and nothing else. Clients use the default TTL, and must be served all the time.
     Minority,
+    /// One passing fault at a time, on any link. Clients use the default TTL and grace, and must be served all the time.
+    OneFault,
     /// Any, at any time. Clients may lose their locks.
     All,
+}
+
+impl FaultLevel {
+    fn demands_service(self) -> bool {
+        matches!(self, FaultLevel::Minority | FaultLevel::OneFault)
+    }
 }
 
 /// What kind of runs are drawn.
@@ -148,6 +156,7 @@ impl Plan {
             (self.workload == WorkloadKind::Resources, "--resources"),
             (self.faults == FaultLevel::None, "--calm"),
             (self.faults == FaultLevel::Minority, "--minority"),
+            (self.faults == FaultLevel::OneFault, "--one-fault"),
             (self.stale_reads, "--stale"),
             (self.lost_writes, "--lost-writes"),
             (self.crowded, "--crowded"),
@@ -170,8 +179,8 @@ impl Plan {
 
     pub(super) fn draw(&self, rng: &mut Rng) -> Drawn {
         let seconds = Duration::from_secs;
-        let (has_faults, is_minority) =
-            (self.faults == FaultLevel::All, self.faults == FaultLevel::Minority);
+        let has_faults = self.faults == FaultLevel::All;
+        let is_live = self.faults.demands_service();
         let scopes = self.draw_scopes(rng);
         let (faults, has_tables) = (self.draw_store_faults(rng), has_tables(self.workload));
         let every = |rng: &mut Rng, spans: [u64; 3]| {
@@ -181,14 +190,16 @@ impl Plan {
         // Not in a cluster: its nodes exchange so many messages meanwhile that the run would take too long, and they
         // store nothing idle for a limited time.
         let can_rest =
-            self.nodes.is_none() && !is_minority && !self.lost_writes && !self.needs_formats();
+            self.nodes.is_none() && !is_live && !self.lost_writes && !self.needs_formats();
         let long_rest = (can_rest && !self.crowded && rng.chance(80)).then(|| seconds(3 * 3600));
         let can_black_out = has_faults && self.nodes.is_some();
         let blackout = (can_black_out && rng.chance(30)).then(|| rng.span(seconds(5), seconds(40)));
         let dark = if blackout.is_some() { BLACKOUT } else { Duration::ZERO };
         let one_in = if has_faults { *rng.pick(&[0, 200, 1_000, 4_000]) } else { 0 };
         // Health checks during a long rest would take most of the steps.
-        let is_balanced = !has_tables && long_rest.is_none() && rng.chance(400);
+        let can_balance = !has_tables && long_rest.is_none();
+        // A balancer prolongs each outage by its health checks.
+        let is_balanced = can_balance && self.faults != FaultLevel::OneFault && rng.chance(400);
         // Two operators would lose the disks of a majority.
         let can_change = self.nodes > Some(1) && !self.lost_disks;
         Drawn {
@@ -200,9 +211,7 @@ impl Plan {
             limits: self.task_limits(),
             library_bug: self.library_bug,
             workload: self.workload,
-            lasts: seconds(if is_minority { 60 } else { 90 })
-                + long_rest.unwrap_or_default()
-                + dark,
+            lasts: seconds(if is_live { 60 } else { 90 }) + long_rest.unwrap_or_default() + dark,
             blackout,
             long_rest,
             pauses: Pauses { one_in, longest: seconds(25) },
@@ -237,7 +246,7 @@ impl Plan {
 
     fn tasks_factor(&self) -> u32 {
         match self.workload {
-            _ if self.faults == FaultLevel::Minority => 3,
+            _ if self.faults.demands_service() => 3,
             WorkloadKind::Locks | WorkloadKind::NestedLocks => 1,
             WorkloadKind::Jobs | WorkloadKind::RedisKeys => 2,
             WorkloadKind::Rows | WorkloadKind::Resources | WorkloadKind::Changes => 3,
@@ -252,6 +261,11 @@ impl Plan {
     fn draw_store_faults(&self, rng: &mut Rng) -> Faults {
         let mut faults =
             if self.faults == FaultLevel::All { Faults::draw(rng) } else { Faults::none() };
+        if self.faults == FaultLevel::OneFault && rng.chance(500) {
+            // As in PostgreSQL.
+            faults.counts_per_key = true;
+            faults.calls_max = 8;
+        }
         if self.stale_reads {
             faults.stale_by = rng.span(Duration::from_millis(50), Duration::from_secs(8));
         }
@@ -291,6 +305,10 @@ impl Plan {
         match self.faults {
             // Over a database, the first of several locks is idle while the request waits for the next one.
             FaultLevel::Minority => TaskLimits::long(self.many && self.nodes.is_some()),
+            FaultLevel::OneFault => TaskLimits {
+                has_grace: true,
+                ..TaskLimits::long(self.many && self.nodes.is_some())
+            },
             FaultLevel::None if self.lost_writes => TaskLimits::outlasting_two_ttls(self.many),
             FaultLevel::None | FaultLevel::All => TaskLimits::short(self.many),
         }

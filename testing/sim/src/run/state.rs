@@ -42,7 +42,7 @@ pub(super) fn start_server(
     scope: Scope,
 ) {
     let node = deployment.server(number).lock().node.clone();
-    let (deployment, store, factory) = (deployment.clone(), store.clone(), factory.clone());
+    let (deployment, store, factory) = (deployment.clone(), store.connect(), factory.clone());
     node.clone().spawn(Box::pin(async move {
         loop {
             if let Some(engine) = factory.open(node.clone(), store.clone(), scope).await {

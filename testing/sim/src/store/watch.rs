@@ -60,6 +60,7 @@ impl Watch {
             let delay = world.with_rng(|rng| faults::shown_after(rng, &faults));
             let delay = u64::try_from(delay.as_micros()).expect("a span of a run");
             world.sleep_until(committed + delay).await;
+            self.store.1.deliver().await;
             if world.with_rng(|rng| rng.chance(faults.cut)) {
                 world.count("watches cut off");
                 world.sleep(world.with_rng(|rng| rng.span(Duration::ZERO, CUT_OFF_MAX))).await;

@@ -98,6 +98,12 @@ impl Node {
         self.world.0.state.lock().nodes[self.id.0].life != self.life
     }
 
+    /// Stops all its tasks for this much true time.
+    pub fn pause(&self, span: Duration) {
+        let until = self.world.now() + u64::try_from(span.as_micros()).expect("a span of a run");
+        self.world.0.state.lock().nodes[self.id.0].pause_until(until);
+    }
+
     /// Crashes the node, at whatever step it is. Returns its next life, which has no tasks yet.
     pub fn crash(&self) -> Node {
         let mut state = self.world.0.state.lock();

@@ -1,4 +1,4 @@
-//! While only a minority of the servers fails, the library keeps its locks and learns of its grants.
+//! While only a minority of the servers fails, or one passing fault follows another, the library keeps its locks and learns of its grants.
 
 use tenure_sim::client::LibraryBug;
 use tenure_sim::{FaultLevel, Plan};
@@ -38,6 +38,29 @@ fn clients_are_served_while_one_server_over_a_database_fails() {
 #[test]
 fn seed_determines_the_run_with_a_failing_minority() {
     all_repeat(5, &plan(Some(5)));
+}
+
+#[track_caller]
+fn one_fault_costs_no_lock(all_seeds: u64, nodes: Option<usize>) {
+    let plan = Plan { faults: FaultLevel::OneFault, nodes, ..Plan::default() };
+    let mut events = vec!["faults between clients and servers", "pauses", "server crashes"];
+    events.extend(nodes.is_none().then_some("silent connections replaced"));
+    all_hold(all_seeds, &plan).often_have(&["faults between servers and storage"]).have(&events);
+}
+
+#[test]
+fn one_fault_costs_no_lock_over_a_database() {
+    one_fault_costs_no_lock(300, None);
+}
+
+#[test]
+fn one_fault_costs_no_lock_on_three_nodes() {
+    one_fault_costs_no_lock(100, Some(3));
+}
+
+#[test]
+fn seed_determines_the_run_with_one_fault_at_a_time() {
+    all_repeat(5, &Plan { faults: FaultLevel::OneFault, ..Plan::default() });
 }
 
 /// Some seed must find the bug, as a violation with this text.
