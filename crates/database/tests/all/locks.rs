@@ -301,3 +301,22 @@ async fn lock_passes_a_waiter_whose_connection_broke() {
     release(&other, &held).await;
     granted(next).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn disconnect_does_not_take_back_the_grant_of_the_repeated_request() {
+    let server = coordinator(&store(), Scope::All).await;
+    let held = take(&server, lasting("a", Duration::ZERO)).await;
+    let request = named(lasting("a", LONG), "request-1");
+    let (_, mut outcome) = queue(&server, request.clone()).await;
+    outcome.returning(true);
+    let in_next_batch = async {
+        // Paused clock.
+        tokio::time::sleep(LATENCY / 2).await;
+        drop(outcome);
+        tokio::join!(release(&server, &held), take(&server, request)).1
+    };
+    let (grant, _) = tokio::join!(in_next_batch, queue(&server, lasting("a", LONG)));
+    tokio::time::sleep(2 * tenure_core::limits::WAITER_GRACE).await;
+    let holders = server.lock(&name("a")).await.unwrap().holders;
+    assert_eq!(holders[0].holder.token, grant.token());
+}

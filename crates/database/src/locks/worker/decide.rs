@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
-    Acquire, Answer, Batch, Change, Command, Cycle, Deadline, Ended, LeaseRecord, Life, Machine,
-    Refusal, SessionEnd, Settled, TicketId, Time, WallTime, limits,
+    Acquire, Answer, Applied, Batch, Change, Command, Cycle, Deadline, Ended, LeaseRecord, Life,
+    Machine, Refusal, SessionEnd, Settled, TicketId, Time, WallTime, limits,
 };
 use tenure_runtime::Moment;
 
@@ -38,6 +38,7 @@ pub(crate) fn is_sessionless(asked: Option<&Acquire>) -> bool {
 /// What to apply to a record.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BatchInput {
+    /// Those of clients, and after them the [`Command::Detach`] of each disconnect.
     pub(crate) commands: Vec<Command>,
     /// Steps of multi-lock requests, by the indexes of their commands.
     pub(crate) steps: Vec<(usize, MultiLockStep)>,
@@ -132,10 +133,7 @@ pub(crate) fn decide(
     input.deadlocks.keys().for_each(|ticket| machine.cancel_wait(*ticket));
     metadata.undo(machine, &input.steps);
     metadata.admit_later_parts(machine, &input.commands, &input.steps);
-    let commands = input.commands.iter();
-    let commands =
-        commands.map(|command| adapt_command(machine, &metadata, input, command)).collect();
-    let second = machine.apply(&Batch { now, wall, commands });
+    let second = apply_commands(machine, &metadata, input, now, wall);
     start_grace_periods(machine, &input.commands, &second.answers, now);
     metadata.record_steps(machine, &input.steps, &second.answers);
     let settled: Vec<(TicketId, Settled)> =
@@ -156,6 +154,24 @@ pub(crate) fn decide(
     let content = RecordContent { state, metadata: metadata.into(), pages: before.pages.clone() };
     let changes = first.changes.into_iter().chain(second.changes).collect();
     BatchResult { now, content, changed, answers, queued, settled, changes }
+}
+
+/// Applies the disconnects first, and returns the answers in the order of the commands. A client may have repeated its
+/// request after the disconnect, which must not take back the grant that it gets.
+fn apply_commands(
+    machine: &mut Machine,
+    metadata: &RecordMetadata,
+    input: &BatchInput,
+    now: Time,
+    wall: WallTime,
+) -> Applied {
+    let detaches = input.commands.iter().filter(|it| matches!(it, Command::Detach(_))).count();
+    let adapt = |command| adapt_command(machine, metadata, input, command);
+    let mut commands = Vec::from_iter(input.commands.iter().map(adapt));
+    commands.rotate_right(detaches);
+    let mut applied = machine.apply(&Batch { now, wall, commands });
+    applied.answers.rotate_left(detaches);
+    applied
 }
 
 /// Adapts a command to the format of the record, and to several coordinators:
