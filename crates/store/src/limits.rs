@@ -17,7 +17,7 @@ pub const PAGE_ROWS_MAX: usize = 1_000;
 /// Largest message of a topic in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
-/// How long [`check_connections`](crate::Store::check_connections) waits for a ping before it tries a new connection.
+/// How long [`check_connections`](crate::Store::check_connections) waits for a ping, besides the time of a new connection.
 pub const PING_WAIT: Duration = Duration::from_secs(1);
 /// How long a watch of an SQL database waits for a read, unless the last one was slow.
 pub const WATCH_READ_TIMEOUT_MIN: Duration = Duration::from_secs(2);

@@ -12,14 +12,19 @@ use tokio::time::{Instant, sleep};
 
 use crate::limits::PING_WAIT;
 
+/// The part of [`PING_WAIT`] that follows the new connection. At the end of a stall, both respond at nearly the same time.
+const LEAD_MIN: Duration = Duration::from_millis(300);
+
 /// Returns the result of `connect` if the connection of `ping` is silent.
 pub(super) async fn detect<T, E>(
     ping: impl Future,
     connect: impl Future<Output = Result<T, E>>,
 ) -> Option<T> {
     let connect = async {
-        sleep(PING_WAIT).await;
-        connect.await.ok()
+        sleep(PING_WAIT - LEAD_MIN).await;
+        let connected = connect.await.ok();
+        sleep(LEAD_MIN).await;
+        connected
     };
     let connected = tokio::select! {
         biased;
@@ -53,7 +58,8 @@ impl SilenceDetector {
 
     /// Calls `replace` with the result of `connect` if the connection is silent, and then ends all that waits on it.
     ///
-    /// On a slow network, a ping can wait behind a large value. So after a replacement, calls get their whole time limit.
+    /// After a slow ping or a replacement, there is no check for as long as a call may take. So a slow database gets few new
+    /// connections, and if the ping has only waited behind a large value, the repetition of that call has its whole time.
     pub(super) async fn check<T, E>(
         &self,
         ping: impl Future,
@@ -63,8 +69,16 @@ impl SilenceDetector {
         if Instant::now() < *self.next_check.lock() {
             return;
         }
+        let pause_checks = || *self.next_check.lock() = Instant::now() + self.timeout;
+        let ping = async {
+            let began = Instant::now();
+            ping.await;
+            if began.elapsed() >= PING_WAIT {
+                pause_checks();
+            }
+        };
         if let Some(connected) = detect(ping, connect).await {
-            *self.next_check.lock() = Instant::now() + self.timeout;
+            pause_checks();
             replace(connected).await;
             self.silences.send_replace(());
         }
@@ -90,6 +104,9 @@ impl SilenceDetector {
 mod tests {
     use std::future::pending;
 
+    use futures::FutureExt;
+    use tokio::time::sleep_until;
+
     use super::*;
 
     const TIMEOUT: Duration = Duration::from_secs(10);
@@ -104,7 +121,25 @@ mod tests {
     async fn connection_is_silent_only_if_a_new_one_is_faster() {
         assert!(detect(pending::<()>(), after(0)).await.is_some());
         assert!(detect(after(3), after(3)).await.is_none());
+        let end_of_stall = Instant::now() + Duration::from_secs(4);
+        let connect = sleep_until(end_of_stall).map(Ok::<_, ()>);
+        let ping = sleep_until(end_of_stall + Duration::from_millis(50));
+        assert!(detect(ping, connect).await.is_none());
         assert!(detect(pending::<()>(), async { Err::<(), _>("refused") }).await.is_none());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slow_database_gets_one_new_connection_for_many_checks() {
+        let detector = SilenceDetector::new(TIMEOUT);
+        let mut connections = 0;
+        for _ in 0..5 {
+            let connect = async {
+                connections += 1;
+                after(6).await
+            };
+            detector.check(after(3), connect, async |()| panic!("it is not silent")).await;
+        }
+        assert_eq!(connections, 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -194,7 +194,7 @@ impl<C: Connect> Pool<C> {
         Err(StoreError::Unavailable(why.into()))
     }
 
-    /// Closes the idle connections that are silent. No request gets one of them until it has answered its ping.
+    /// Replaces the idle connections that are silent by a new one. No request gets one until it has answered its ping.
     #[cfg(any(feature = "mysql", feature = "postgres"))]
     pub(crate) async fn check_idle(&self)
     where
@@ -207,7 +207,13 @@ impl<C: Connect> Pool<C> {
                 self.idle.add_unless_cleared(open, clears);
             }
         });
-        crate::drivers::silence::detect(futures::future::join_all(pings), self.connection()).await;
+        let pings = futures::future::join_all(pings);
+        let target = self.connect.target();
+        if let Some(connection) = crate::drivers::silence::detect(pings, self.connection()).await
+            && let Ok(vacancy) = self.vacancies.clone().try_acquire_owned()
+        {
+            self.idle.add_unless_cleared(Open { connection, target, _vacancy: vacancy }, clears);
+        }
     }
 
     async fn take_until(&self, deadline: Instant) -> Result<PooledConnection<'_, C>, ConnectError> {
