@@ -229,8 +229,14 @@ impl Context {
         let mut pause = BLOCKED_PAUSE_MIN;
         loop {
             let attempt = Box::pin(self.writes.execute(flows, &write, self.batch_writes_max()));
-            if let WriteAttempt::Sent(written) = attempt.await? {
-                return Ok(written);
+            match attempt.await? {
+                WriteAttempt::Sent(written) => return Ok(written),
+                WriteAttempt::Unknown => {
+                    return Err(
+                        StoreError::Unknown("it was late, and was sent twice".into()).into()
+                    );
+                }
+                WriteAttempt::Blocked => {}
             }
             if self.now() >= deadline || self.health.is_stopping() {
                 return Err(CallError::Overloaded);

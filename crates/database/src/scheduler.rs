@@ -43,10 +43,10 @@ use tenure_store::StoreError;
 use tokio::sync::oneshot;
 
 use crate::error::{CallError, call_dropped};
-pub(crate) use batchable::{WriteAttempt, Writer};
+pub(crate) use batchable::Writer;
 pub(crate) use batcher::Batcher;
 pub(crate) use flow::{Activity, Flow, Flows};
-pub(crate) use hedger::Hedger;
+pub(crate) use hedger::{Hedger, WriteAttempt};
 use queue::{CallOrder, CallQueue, QUEUED_MAX};
 
 /// How long a call waits for its slot.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tenure_store::{Expected, Found, Key, KeyWrite, Store, StoreError, Written};
 
-use super::Hedger;
+use super::{Hedger, WriteAttempt};
 
 /// A result for each request of a batch. `None`: it was skipped, and must be sent alone.
 type Responses<T> = Result<Vec<Option<T>>, StoreError>;
@@ -35,14 +35,6 @@ pub(crate) trait Batchable: Clone + Send + Sync + 'static {
 pub(crate) struct Writer {
     hedger: Arc<Hedger>,
     in_flight: Mutex<BTreeSet<Key>>,
-}
-
-/// What became of a write that had a slot.
-#[derive(Clone, Copy)]
-pub(crate) enum WriteAttempt {
-    Sent(Written),
-    /// It changed nothing: another transaction has locked its row, or an earlier write of its key is in flight.
-    Blocked,
 }
 
 /// Keys that count as in flight until this is dropped.
@@ -95,7 +87,7 @@ impl Batchable for KeyWrite {
         } else {
             writer.hedger.write(writes, write_alone).await?
         };
-        Ok(written[0].map_or(WriteAttempt::Blocked, WriteAttempt::Sent))
+        Ok(written[0])
     }
 
     async fn send_all(writes: Vec<KeyWrite>, writer: &Writer) -> Responses<WriteAttempt> {
@@ -112,10 +104,9 @@ impl Batchable for KeyWrite {
         let written = writer.hedger.write(writes.clone(), write_batch).await?;
         assert_eq!(written.len(), writes.len(), "a batch has a result for each write");
         for ((index, write), written) in indexes.into_iter().zip(&*writes).zip(written) {
-            let is_locked = written.is_none() && writer.skips_if_locked(write);
-            if !is_locked {
-                results[index] = written.map(WriteAttempt::Sent);
-            }
+            let needs_own_call =
+                matches!(written, WriteAttempt::Blocked) && !writer.skips_if_locked(write);
+            results[index] = (!needs_own_call).then_some(written);
         }
         Ok(results)
     }

@@ -7,8 +7,8 @@
 //!
 //! A conditional write and its copy expect the same revision, so at most one of them is executed. But each can be the
 //! reason why the other conflicts. So beside a copy, only success is certain, and anything else is an unknown outcome,
-//! which `conditional_write.rs` settles. A copy that finds its row locked, as it does during a slow commit, has no effect
-//! and proves nothing, so the call goes on waiting.
+//! which `conditional_write.rs` settles. If a copy finds a row locked, the original may be in a slow commit, so the call
+//! goes on waiting.
 //!
 //! One check or copy runs at a time, whatever the number of late calls. It needs no slot of the scheduler.
 
@@ -18,11 +18,14 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_core::budget::{LATE, LATE_IF_SLOW};
-use tenure_runtime::Runtime;
+use tenure_runtime::{Moment, Runtime};
 use tenure_store::{Expected, KeyWrite, Store, StoreError, Written};
 use tokio::sync::Mutex;
 
 use super::run_detached;
+
+/// After this time, a copy is given up. It may be silent itself, or wait for a row, and other calls wait for their turn.
+const COPY_TIME_MAX: Duration = LATE.saturating_mul(2);
 
 /// Makes one attempt of a call.
 type Attempt<'a, T> = dyn Fn() -> BoxFuture<'static, Result<T, StoreError>> + Sync + 'a;
@@ -34,8 +37,28 @@ pub(crate) struct Hedger {
     runtime: Arc<dyn Runtime>,
     /// Held during a check and the copy that follows it.
     turn: Arc<Mutex<()>>,
-    /// Whether the last call that got its own response was late.
-    is_slow: AtomicBool,
+    /// Whether the last read that got its own response was late, and the same for the last commit.
+    has_slow_reads: AtomicBool,
+    has_slow_commits: AtomicBool,
+}
+
+/// What became of a write that had a slot.
+#[derive(Clone, Copy)]
+pub(crate) enum WriteAttempt {
+    Sent(Written),
+    /// It changed nothing: its row was skipped, or an earlier write of its key is in flight.
+    Blocked,
+    /// It was sent twice, and either of the two may have been executed.
+    Unknown,
+}
+
+/// What the result of a copy means for its call.
+enum CopyResult {
+    /// The call is over.
+    Final,
+    /// The call goes on, although the copy may have had an effect.
+    Partial,
+    NoEffect,
 }
 
 /// The first result of a call and its copies.
@@ -47,7 +70,13 @@ struct FirstResult<T> {
 
 impl Hedger {
     pub(crate) fn new(store: Arc<dyn Store>, runtime: Arc<dyn Runtime>) -> Self {
-        Hedger { store, runtime, turn: Arc::default(), is_slow: AtomicBool::new(false) }
+        Hedger {
+            store,
+            runtime,
+            turn: Arc::default(),
+            has_slow_reads: AtomicBool::new(false),
+            has_slow_commits: AtomicBool::new(false),
+        }
     }
 
     /// Runs a call that changes nothing.
@@ -61,9 +90,15 @@ impl Hedger {
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
+        let began = self.runtime.now();
+        let late = late_after(self.has_slow_reads.load(Relaxed));
         let attempt =
             || -> BoxFuture<'static, _> { Box::pin(read(self.store.clone(), request.clone())) };
-        self.first_result(self.late(), &attempt, Result::is_ok).await.result
+        let FirstResult { result, has_rival } = self.first_result(late, &attempt, judge_read).await;
+        if result.is_ok() {
+            self.has_slow_reads.store(self.is_late(began) && !has_rival, Relaxed);
+        }
+        result
     }
 
     /// Writes different keys in one call of `write`.
@@ -71,52 +106,61 @@ impl Hedger {
         &self,
         writes: Arc<[KeyWrite]>,
         write: fn(Arc<dyn Store>, Arc<[KeyWrite]>) -> F,
-    ) -> Result<WriteResults, StoreError>
+    ) -> Result<Vec<WriteAttempt>, StoreError>
     where
         F: Future<Output = Result<WriteResults, StoreError>> + Send + 'static,
     {
+        let began = self.runtime.now();
         // An absent row cannot be skipped, so the copy of a slow creation would wait for it and delay others.
         let creates = writes.iter().any(|write| write.expected == Expected::Absent);
-        let late = if creates { LATE_IF_SLOW } else { self.late() };
+        let late = late_after(creates || self.has_slow_commits.load(Relaxed));
         let attempt =
             || -> BoxFuture<'static, _> { Box::pin(write(self.store.clone(), writes.clone())) };
-        let FirstResult { result, has_rival } = self.first_result(late, &attempt, ends_write).await;
-        if has_rival && !result.as_ref().is_ok_and(|results| results.iter().all(is_executed)) {
-            return Err(StoreError::Unknown("the write was late, and was sent twice".into()));
+        let FirstResult { result, has_rival } =
+            self.first_result(late, &attempt, judge_write).await;
+        let results = match result {
+            Err(_) if has_rival => vec![None; writes.len()],
+            result => result?,
+        };
+        if results.iter().any(is_executed) {
+            self.has_slow_commits.store(self.is_late(began) && !has_rival, Relaxed);
         }
-        result
+        let attempt_of = |result| match result {
+            result if has_rival && !is_executed(&result) => WriteAttempt::Unknown,
+            Some(written) => WriteAttempt::Sent(written),
+            None => WriteAttempt::Blocked,
+        };
+        Ok(results.into_iter().map(attempt_of).collect())
     }
 
-    fn late(&self) -> Duration {
-        if self.is_slow.load(Relaxed) { LATE_IF_SLOW } else { LATE }
+    fn is_late(&self, began: Moment) -> bool {
+        self.runtime.now().since(began) >= LATE
     }
 
-    /// `ends_call` tells whether the result of a copy counts. If not, that copy must have had no effect.
     async fn first_result<T: Send + 'static>(
         &self,
         late: Duration,
         attempt: &Attempt<'_, T>,
-        ends_call: fn(&Result<T, StoreError>) -> bool,
+        judge: fn(&Result<T, StoreError>) -> CopyResult,
     ) -> FirstResult<T> {
-        let began = self.runtime.now();
         let mut has_rival = false;
-        let original = attempt();
         let copies = async {
             self.runtime.sleep(late).await;
             loop {
-                match Box::pin(self.send_copy(attempt, &mut has_rival)).await {
-                    Some(result) if ends_call(&result) => return result,
-                    _ => has_rival = false,
+                let had_rival = has_rival;
+                if let Some(result) = Box::pin(self.send_copy(attempt, &mut has_rival)).await {
+                    match judge(&result) {
+                        CopyResult::Final => return result,
+                        CopyResult::Partial => {}
+                        CopyResult::NoEffect => has_rival = had_rival,
+                    }
                 }
                 self.runtime.sleep(LATE).await;
             }
         };
         let result = tokio::select! {
             biased;
-            result = original => {
-                self.is_slow.store(result.is_ok() && self.runtime.now().since(began) >= LATE, Relaxed);
-                result
-            }
+            result = attempt() => result,
             result = copies => {
                 tracing::warn!(
                     event = "store_silent",
@@ -128,8 +172,8 @@ impl Hedger {
         FirstResult { result, has_rival }
     }
 
-    /// `None`: the driver needs no copy. Both steps go on if the call ends meanwhile, because the driver would close their
-    /// connections.
+    /// `None`: the driver needs no copy, or it was given up. Both steps go on if the call ends meanwhile, because the driver
+    /// would close their connections.
     async fn send_copy<T: Send + 'static>(
         &self,
         attempt: &Attempt<'_, T>,
@@ -141,19 +185,29 @@ impl Hedger {
         let turn = run_detached(&*self.runtime, check).await.ok()??;
         let copy = attempt();
         *is_sent = true;
+        let runtime = self.runtime.clone();
         let copy = async move {
             let _turn = turn;
-            copy.await
+            runtime.until(runtime.now() + COPY_TIME_MAX, copy).await
         };
-        Some(run_detached(&*self.runtime, copy).await.flatten())
+        run_detached(&*self.runtime, copy).await.ok()?
     }
 }
 
-/// Whether the copy of a write may have had an effect, or shows that the database no longer works on the original.
-fn ends_write(result: &Result<WriteResults, StoreError>) -> bool {
+fn late_after(may_be_slow: bool) -> Duration {
+    if may_be_slow { LATE_IF_SLOW } else { LATE }
+}
+
+fn judge_read<T>(result: &Result<T, StoreError>) -> CopyResult {
+    if result.is_ok() { CopyResult::Final } else { CopyResult::NoEffect }
+}
+
+fn judge_write(result: &Result<WriteResults, StoreError>) -> CopyResult {
     match result {
-        Ok(results) => results.iter().any(is_executed) || results.iter().all(Option::is_some),
-        Err(error) => error.is_unknown(),
+        Ok(results) if results.iter().all(Option::is_some) => CopyResult::Final,
+        Ok(results) if results.iter().any(is_executed) => CopyResult::Partial,
+        Err(error) if error.is_unknown() => CopyResult::Partial,
+        Ok(_) | Err(_) => CopyResult::NoEffect,
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
-use tenure_core::budget::{LATE, LATE_IF_SLOW};
+use tenure_core::budget::{LATE, LATE_IF_SLOW, SPARE};
 use tenure_database::{Database, Scope};
 use tenure_store::{Interceptor, Request, StoreError, intercept};
 use tokio::time::sleep;
@@ -77,6 +77,14 @@ async fn keep_alive_outlasts_a_lost_request_or_response() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn keep_alive_outlasts_the_loss_of_its_copy() {
+    let (faults, server) = server().await;
+    let session = open(&server, SESSION_TTL).await;
+    *faults.next.lock() = vec![Fault::LostRequest; 2];
+    assert!(time_to_keep_alive(&server, session).await < SPARE);
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_lock_is_granted_although_its_request_or_response_is_lost() {
     for fault in [Fault::LostRequest, Fault::LostResponse] {
         let (faults, server) = server().await;
@@ -107,7 +115,13 @@ async fn slow_commit_is_waited_for() {
     assert!(time_to_keep_alive(&server, session).await < COMMIT_TIME + PROMPTLY);
     assert_eq!(server.metrics().unknown(), 0);
 
+    faults.store.take_write_calls();
+    *faults.next.lock() = vec![Fault::SlowCommit];
     server.lock(&name("a")).await.unwrap();
+    time_to_keep_alive(&server, session).await;
+    assert_eq!(faults.store.take_write_calls(), [1], "commits are known to be slow");
+
+    time_to_keep_alive(&server, session).await;
     faults.store.take_write_calls();
     *faults.next.lock() = vec![Fault::SlowCommit];
     time_to_grant(server, lasting("a", Duration::ZERO)).await.unwrap();
