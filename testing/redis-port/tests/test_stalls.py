@@ -3,7 +3,6 @@
 import asyncio
 import contextlib
 import json
-import signal
 import socket
 import sqlite3
 import ssl
@@ -108,7 +107,7 @@ def send(servers: Servers, port: int, data: bytes, tls: ssl.SSLContext | None = 
 
 
 async def stall(tenure: Tenure, seconds: float = STALL) -> None:
-    tenure.node.process.send_signal(signal.SIGSTOP)
+    tenure.node.silence()
     # Real time: the length of the stall is the subject.
     await asyncio.sleep(seconds)
 
