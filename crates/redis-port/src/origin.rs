@@ -37,6 +37,8 @@ pub(crate) struct Origin<'a> {
     waiting_since: Moment,
     /// The lease and the deadline of each grant that the node knew on its keys at its arrival; sorted.
     known: Vec<([u8; 32], Time)>,
+    /// It may have been read before the stall, and `known` may have grants from during it.
+    follows_stall: bool,
 }
 
 impl<'a> Departure<'a> {
@@ -60,8 +62,9 @@ impl<'a> Departure<'a> {
 
     /// Must follow each read. Returns at once unless the server has stalled.
     pub(crate) async fn check_after_stall(&self) {
+        let read_at = system_time();
         let Some(check) = self.socket.check_presence() else {
-            return self.read_at_micros.store(system_time().as_micros(), Relaxed);
+            return self.read_at_micros.store(read_at.as_micros(), Relaxed);
         };
         if !self.is_during_stall.load(Relaxed) && check.await.is_err() {
             self.is_during_stall.store(true, Relaxed);
@@ -84,9 +87,10 @@ impl<'a> Origin<'a> {
         let (arrival, mut known) = (system_time(), Vec::new());
         let waiting_since = Moment::from_micros(departure.read_at_micros.load(Relaxed));
         if !names.is_empty()
-            && enrollment.is_some_and(|enrollment| !enrollment.has_lapsed_since(waiting_since))
+            && let Some(enrollment) = enrollment
             && !departure.has_been_full.load(Relaxed)
             && let Ok((locks, _)) = service.local_occupancies(names)
+            && !enrollment.has_lapsed_since(waiting_since)
         {
             known.extend(locks.into_iter().filter_map(|lock| match lock {
                 Occupancy::Held(holder) => Some((holder.hashed_lease?, holder.expires_at)),
@@ -94,7 +98,9 @@ impl<'a> Origin<'a> {
             }));
             known.sort_unstable();
         }
-        Origin { departure, enrollment, arrival, waiting_since, known }
+        // Both checks for a stall follow the reading of the locks, because it can begin at any line.
+        let follows_stall = departure.socket.check_presence().is_some();
+        Origin { departure, enrollment, arrival, waiting_since, known, follows_stall }
     }
 
     /// Succeeds if all reads and writes so far were within the enrollment of the connection.
@@ -112,7 +118,9 @@ impl<'a> Origin<'a> {
     ) -> Result<(), Error> {
         // No later grant can have begun while the only node was stalled.
         let is_harmless = self.enrollment.is_none() && is_release_by_value;
-        if self.departure.is_during_stall.load(Relaxed) && !is_harmless {
+        let has_left_during_stall = self.departure.is_during_stall.load(Relaxed)
+            || self.follows_stall && self.departure.has_happened();
+        if has_left_during_stall && !is_harmless {
             return Err(Error::unavailable(
                 "the connection was closed while the server was stalled; connect again, and \
                  check that you still hold the lock",

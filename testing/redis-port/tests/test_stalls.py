@@ -7,6 +7,7 @@ import socket
 import sqlite3
 import ssl
 import struct
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from itertools import product
@@ -24,6 +25,7 @@ from servers import PASSWORD, Servers, Tenure, is_listening
 
 STALL = 0.5
 LONG_STALL = 2.1
+RECOVERY = 1.1
 DOUBLEDUTCH = "[doubledutch]\nenabled = true\n"
 HTTP2_DATA, HTTP2_HEADERS, HTTP2_RESET, HTTP2_SETTINGS = 0, 1, 3, 4
 END_STREAM, END_HEADERS, CANCEL = 1, 4, 8
@@ -231,6 +233,30 @@ async def test_late_release_leaves_a_later_grant_with_the_same_value(servers: Se
     tenure.node.recover()
     assert await client.receive() in (NOT_EXECUTED, CLOSED)
     assert await repeat_until_answered(servers, other, "GET k") == "v"
+
+
+@pytest.mark.parametrize("position", ["first", "last"])
+async def test_release_that_is_read_just_before_a_stall_leaves_a_later_grant(servers: Servers, position: str) -> None:
+    """The node reads the whole pipeline at once, and stalls while it parses it. That is a race, so it is repeated."""
+    tenure = await servers.three_nodes()
+    other = tenure.ports[tenure.cluster.nodes[-1]]
+    release, reads = encode("DELIFEQ k v"), [b"GET other\r\n"] * 350
+    pipeline = [release, *reads] if position == "first" else [*reads, release]
+    await acquire_again(servers, other)
+    for delay in [0.0003, 0.001, 0.002, 0.004]:
+        # Real time: during its recovery from the last stall, the node would delay the pipeline.
+        await asyncio.sleep(RECOVERY)
+        client = await connect(servers, tenure.port)
+        client.writer.write(b"".join(pipeline))
+        # Real time: the moment of the stall is the subject.
+        time.sleep(delay)
+        await stall(tenure)
+        client.writer.write_eof()
+        await acquire_again(servers, other)
+        tenure.node.recover()
+        while await client.receive() != CLOSED:
+            pass
+        assert await repeat_until_answered(servers, tenure.port, "GET k") == "v"
 
 
 async def test_deletion_at_a_node_that_was_cut_off_leaves_a_later_grant(servers: Servers) -> None:

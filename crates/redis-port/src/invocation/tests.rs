@@ -38,6 +38,19 @@ impl Socket for FakeSocket {
     }
 }
 
+/// The socket of a node that has just stalled.
+struct AfterStall(FakeSocket);
+
+impl Socket for AfterStall {
+    fn check_presence(&self) -> Option<BoxFuture<'static, std::io::Result<()>>> {
+        Some(Box::pin(std::future::pending()))
+    }
+
+    fn has_ended(&self) -> bool {
+        self.0.has_ended
+    }
+}
+
 struct Fixture {
     ports: [Arc<Port>; 2],
     commands: Commands,
@@ -188,6 +201,17 @@ async fn command_of_a_client_that_has_left_undoes_no_later_write() {
         assert!(matches!(fixture.run("TTL a").await, Reply::Integer(10_001..)));
         assert!(fixture.race(late, &[]).await.is_ok(), "{late}");
     }
+}
+
+#[tokio::test]
+async fn write_that_was_read_before_a_stall_and_parsed_after_it_needs_its_client() {
+    static STAYS: Departure = Departure::new(&AfterStall(FakeSocket { has_ended: false }));
+    static LEAVES: Departure = Departure::new(&AfterStall(FakeSocket { has_ended: true }));
+    let mut fixture = Fixture { departure: &LEAVES, ..Fixture::after(&[]).await };
+    run(&fixture.ports[1], &mut Commands::default(), "SET a v NX EX 10000").await;
+    assert!(matches!(fixture.race("DELIFEQ a v", &[]).await, Err(Error::Unavailable(_))));
+    fixture.departure = &STAYS;
+    assert_eq!(fixture.race("DELIFEQ a v", &[]).await, Ok(Reply::Integer(1)));
 }
 
 #[tokio::test]
