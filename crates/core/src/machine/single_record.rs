@@ -269,8 +269,17 @@ impl Machine {
         }
     }
 
-    /// Cancels a ticket or upgrade if it still waits. Unlike [`Self::undo`], this remembers the request: its client may
-    /// have been told that it waits, and a comparison would report a lost write.
+    /// Like [`Self::undo`], but the number of a request that has waited stays used. Its client may have been told that it
+    /// waits, and a comparison would report a lost write.
+    pub fn undo_part(&mut self, id: TicketId) {
+        let Some(ticket) = self.state.tickets.get(&id) else { return };
+        let has_waited = !ticket.is_granted() || !ticket.waited(self.state.now).is_zero();
+        let number = ticket.session().zip(ticket.request_number(None)).filter(|_| has_waited);
+        self.undo(id);
+        self.mark_number_used(number);
+    }
+
+    /// Cancels a ticket or upgrade if it still waits. The request is remembered, as in [`Self::undo_part`].
     pub fn cancel_wait(&mut self, id: TicketId) {
         if self.is_granted(id) == Some(false) {
             self.abandon(id);
@@ -422,19 +431,25 @@ impl Machine {
     /// The refusal of a request that does not wait any more.
     pub fn how_ended(&self, request: &Acquire) -> Refusal {
         let names = || request.wants.iter().map(|want| &want.name);
-        let ended = match &request.request {
-            RequestName::Client(text) => {
-                let key = request_key(&request.caller.key, request.life.session(), names(), text);
-                self.state.requests.get(&key).map(|seen| seen.state)
-            }
-            RequestName::Unnamed => None,
-        };
-        match ended {
+        match self.state_of_request(request) {
             Some(RequestState::Ended(Ended::TimedOut, _)) => {
                 Refusal::TimedOut(names().next().map(|name| self.held_by(name)).unwrap_or_default())
             }
             Some(RequestState::Ended(ended, token)) => self.finished(ended, token, names()),
             _ => Refusal::RequestFinished { ended: Ended::Over, token: None, force: None },
         }
+    }
+
+    /// The ticket that a request has made, if it still exists.
+    pub fn ticket_of_request(&self, request: &Acquire) -> Option<TicketId> {
+        let RequestState::Ticket(id) = self.state_of_request(request)? else { return None };
+        Some(id)
+    }
+
+    fn state_of_request(&self, request: &Acquire) -> Option<RequestState> {
+        let RequestName::Client(text) = &request.request else { return None };
+        let names = request.wants.iter().map(|want| &want.name);
+        let key = request_key(&request.caller.key, request.life.session(), names, text);
+        Some(self.state.requests.get(&key)?.state)
     }
 }

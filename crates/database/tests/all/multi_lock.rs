@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use tenure_core::{
-    Acquire, Answer, Break, Cancel, Command, Granted, HandOver, Lease, LeaseRecord, Life,
-    NameScope, Owner, Reason, Refusal, Release, Renew, RequestId, RequestName, SessionHandle,
-    SubmitError, Target,
+    Acquire, Agreement, Answer, Break, Cancel, Command, Granted, HandOver, Lease, LeaseRecord,
+    Life, NameScope, Owner, Reason, Refusal, Release, Renew, RequestId, RequestName, SessionHandle,
+    StatedState, Statement, SubmitError, Target,
 };
 use tenure_database::{Database, Scope};
 use tenure_store::StoreError;
@@ -136,6 +136,20 @@ async fn unknown_outcome_after_a_wait_is_not_reported_as_cancelled() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn wait_that_a_failure_has_undone_is_no_lost_write() {
+    let one = without_lock_b(&store()).await;
+    let held = take(&one, for_long(acquire("a", Duration::ZERO))).await;
+    let session = open(&one, LONG).await;
+    let (_, outcome) = queue(&one, named(both(Some(session)), "seq-0001")).await;
+    release(&one, &held).await;
+    assert!(outcome.await.is_err());
+    assert_eq!(holders(&one, "a").await, 0);
+    let stated =
+        Statement { session: session.id, number: 1, name: name("a"), state: StatedState::Waits };
+    assert_eq!(one.compare(&stated).await, Ok(Agreement::Ended));
+}
+
+#[tokio::test(start_paused = true)]
 async fn refused_request_leaves_no_lock_held() {
     let one = coordinator(&store(), Scope::All).await;
     take(&one, for_long(acquire("b", Duration::ZERO))).await;
@@ -143,6 +157,30 @@ async fn refused_request_leaves_no_lock_held() {
     let asked = Acquire { at_least: hour, ..of_many(&["a", "b"], acquire("a", Duration::ZERO)) };
     refused(&one, asked).await;
     take(&one, acquire("a", Duration::ZERO)).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn refusal_removes_what_an_earlier_attempt_has_left() {
+    let store = store();
+    let one = coordinator(&store, Scope::All).await;
+    let other = coordinator(&store, Scope::All).await;
+    take(&one, for_long(acquire("c", Duration::ZERO))).await;
+    let session = open(&one, LONG).await;
+    let all = || of_many(&["a", "b", "c"], both(Some(session)));
+    let _first_attempt = queue(&one, all()).await;
+    // Only its first lock ends, as if the coordinator of that command had crashed.
+    let cancel = Cancel {
+        caller: caller(),
+        names: vec![name("a")],
+        session: Some(session),
+        request: RequestId::new("request-1").unwrap(),
+        attributes: Default::default(),
+    };
+    other.submit(Command::Cancel(Box::new(cancel))).await.unwrap();
+
+    assert!(matches!(refused(&other, all()).await, Refusal::RequestFinished { .. }));
+    assert_eq!(holders(&other, "b").await, 0);
+    assert_eq!(other.lock(&name("c")).await.unwrap().queue_length, 0);
 }
 
 #[tokio::test(start_paused = true)]

@@ -15,11 +15,15 @@
 //! as granted. So each attempt has a random number, each lock's record stores the number of the latest attempt, and an
 //! undo releases only the locks that have its own number. The final renewal marks each lock as *delivered*, after which
 //! no other attempt can take it over or undo it.
+//!
+//! An earlier attempt may have got further than the one that is refused, and then crashed. So before the client gets a
+//! refusal, the undelivered locks of all attempts are released.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use futures::future::join_all;
 use parking_lot::Mutex;
 use tenure_core::marks::is_redis_lease;
 use tenure_core::{
@@ -103,6 +107,10 @@ impl Locks {
         let undelivered = match self.acquire_from(&mut acquire, 0).await {
             Err(error) => sender.send(Err(error)),
             Ok(Err((index, reply))) => sender.send(Ok(self.queued_reply(acquire, index, reply))),
+            Ok(Ok(Answer::Refused(refusal))) if !sender.is_closed() => {
+                let undone = self.undo_all_attempts(&acquire, &refusal).await;
+                sender.send(undone.map(|()| Reply::done(Answer::Refused(refusal))))
+            }
             Ok(Ok(answer)) => {
                 let undelivered = sender.send(Ok(Reply::done(answer)));
                 if undelivered.is_err() && !is_named {
@@ -246,7 +254,7 @@ impl Locks {
                 () = self.context.sleep(acquire.renewal_interval()), if !acquire.has_session() => match self.renew_held(&mut acquire, false).await {
                     Ok(Err(refusal)) => {
                         let _ = self.undo(&acquire).await;
-                        return drop(sender.send(Ok(Settled::Refused(refusal))));
+                        return self.end_refused_wait(&acquire, refusal, sender).await;
                     }
                     // A failed renewal is repeated. The final renewal detects a lost lock.
                     Ok(Ok(())) | Err(_) => continue,
@@ -264,15 +272,17 @@ impl Locks {
             };
             match settled {
                 Ok(Settled::Granted(granted)) => acquire.add_grant(*granted),
-                Ok(denied) => {
+                Ok(Settled::Refused(refusal)) => {
                     let _ = self.undo(&acquire).await;
-                    return drop(sender.send(Ok(denied)));
+                    return self.end_refused_wait(&acquire, refusal, sender).await;
                 }
                 Err(superseded) => return drop(sender.send(Err(superseded))),
             }
             let ended = match self.acquire_from(&mut acquire, index + 1).await {
                 Ok(Ok(Answer::Granted(granted))) => Settled::Granted(granted),
-                Ok(Ok(Answer::Refused(refusal))) => Settled::Refused(refusal),
+                Ok(Ok(Answer::Refused(refusal))) => {
+                    return self.end_refused_wait(&acquire, refusal, sender).await;
+                }
                 Ok(Err((next, Reply { answer: Answer::Queued(queued), outcome: Some(more) }))) => {
                     *progress.at.lock() = (acquire.names[next].clone(), queued.ticket);
                     (index, outcome) = (next, more);
@@ -290,6 +300,44 @@ impl Locks {
             }
             return;
         }
+    }
+
+    /// A client that has disconnected repeats its request, and that attempt is refused, too.
+    async fn end_refused_wait(
+        self: &Arc<Self>,
+        acquire: &MultiLockAcquire,
+        refusal: Box<Refusal>,
+        sender: oneshot::Sender<Result<Settled, Superseded>>,
+    ) {
+        if !sender.is_closed() {
+            let undone = self.undo_all_attempts(acquire, &refusal).await;
+            drop(sender.send(undone.map(|()| Settled::Refused(refusal)).map_err(|_| Superseded)));
+        }
+    }
+
+    /// Releases what any attempt of a refused request has left, since its client will not return for it.
+    async fn undo_all_attempts(
+        self: &Arc<Self>,
+        acquire: &MultiLockAcquire,
+        refusal: &Refusal,
+    ) -> Result<(), SubmitError> {
+        let may_have_parts = match refusal {
+            // Without a wait, an earlier attempt can only have had an unknown outcome, and then the client cancels.
+            Refusal::Held(_) => !acquire.request.wait.is_zero(),
+            Refusal::TimedOut(_) | Refusal::Deadlock(_) => true,
+            Refusal::Lost(_) | Refusal::RequestFinished { .. } => true,
+            // The ID may belong to another request, or the session to another client.
+            _ => false,
+        };
+        if !(may_have_parts && acquire.is_named) {
+            return Ok(());
+        }
+        let undo = |(index, name)| {
+            let step = MultiLockStep::Refused(Box::new(acquire.part(index, self.context.now())));
+            self.submit_step(name, Command::Tick, Some(step))
+        };
+        let replies = join_all(acquire.names.iter().enumerate().map(undo)).await;
+        if replies.iter().all(Result::is_ok) { Ok(()) } else { Err(SubmitError::Unknown) }
     }
 
     /// Releases what this attempt acquired, except for what another attempt of the same request has taken over. After

@@ -81,13 +81,21 @@ impl RecordMetadata {
         self.attempts.iter().filter(|(_, it)| *it & DELIVERED == 0).map(|(id, _)| *id).collect()
     }
 
-    /// Releases what the given attempts acquired, unless a later attempt took it over.
+    /// Releases what failed attempts and refused requests have acquired.
     pub(crate) fn undo(&self, machine: &mut Machine, steps: &[(usize, MultiLockStep)]) {
         for (_, step) in steps {
-            let MultiLockStep::Undo(number) = step else { continue };
-            for (ticket, _) in self.attempts.iter().filter(|(_, of)| *of & !DELIVERED == *number) {
-                machine.undo(*ticket);
-            }
+            let tickets: Vec<TicketId> = match step {
+                MultiLockStep::Undo(number) => {
+                    let own = self.attempts.iter().filter(|(_, of)| *of & !DELIVERED == *number);
+                    own.map(|(ticket, _)| *ticket).collect()
+                }
+                MultiLockStep::Refused(part) => {
+                    let ticket = machine.ticket_of_request(part);
+                    ticket.into_iter().filter(|it| self.undelivered().contains(it)).collect()
+                }
+                _ => continue,
+            };
+            tickets.into_iter().for_each(|ticket| machine.undo_part(ticket));
         }
     }
 
@@ -129,7 +137,7 @@ impl RecordMetadata {
                 MultiLockStep::TakeOver(_) => {
                     self.attempts.entry(ticket).and_modify(|attempt| *attempt = DELIVERED);
                 }
-                MultiLockStep::Undo(_) | MultiLockStep::Shrink(..) => {}
+                MultiLockStep::Undo(_) | MultiLockStep::Refused(_) | MultiLockStep::Shrink(..) => {}
             }
         }
     }
