@@ -1,9 +1,10 @@
 //! The comparison of a client's open requests with those that are stored, which finds lost writes.
 
 use serde::{Deserialize, Serialize};
-use tenure_core::{LockName, SessionHandle};
+use tenure_core::{LockName, SessionHandle, Token};
 use utoipa::ToSchema;
 
+use crate::lock::Renewed;
 use crate::session::{HeldGrant, KeptAlive};
 use crate::wire;
 
@@ -22,6 +23,26 @@ pub struct SessionRenewal {
 impl From<KeptAlive> for SessionRenewal {
     fn from(kept: KeptAlive) -> Self {
         SessionRenewal { kept, compare: true }
+    }
+}
+
+/// The response to the renewal of a lease.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct GrantRenewal {
+    /// The grant.
+    #[serde(flatten)]
+    pub renewed: Renewed,
+    /// The lowest token of an upgraded grant before its first upgrade. Any other change of a token means that the storage
+    /// has lost the grant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub first_token: Option<Token>,
+}
+
+impl From<tenure_core::Renewed> for GrantRenewal {
+    fn from(renewed: tenure_core::Renewed) -> Self {
+        GrantRenewal { first_token: renewed.first_token, renewed: renewed.into() }
     }
 }
 
@@ -77,8 +98,8 @@ pub struct OpenRequest {
     /// Its locks, if the client relies on its grant.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds: Vec<HeldGrant>,
-    /// Whether an upgrade may have been executed without the client's knowledge. The server then also accepts a higher
-    /// token than `holds` has.
+    /// Whether an upgrade may have been executed without the client's knowledge. Only servers of the release 0.5.0
+    /// need this to accept a higher token than `holds` has.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub upgrading: bool,
     /// Its locks, if the client knows that it is in the queue.

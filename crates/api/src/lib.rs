@@ -60,7 +60,9 @@ pub use change::{
 };
 pub use change_filter::{ChangeFilter, ResourceFilter, RowFilter};
 pub use code::{BadReason, Code};
-pub use comparison::{CompareRequest, Comparison, Difference, OpenRequest, SessionRenewal};
+pub use comparison::{
+    CompareRequest, Comparison, Difference, GrantRenewal, OpenRequest, SessionRenewal,
+};
 pub use consumer::{
     ConsumerLag, ConsumerRequest, ConsumerSeen, ConsumerState, Consumers, ConsumersQuery,
 };

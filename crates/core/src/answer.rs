@@ -158,6 +158,15 @@ pub struct Renewed {
     pub expires_in: Duration,
     /// The request of an operator to release the grant, if there is one.
     pub recall: Option<Recall>,
+    /// See [`Attributes::first_token`](crate::Attributes::first_token).
+    pub first_token: Option<Token>,
+}
+
+impl Renewed {
+    /// The renewal of a whole session.
+    pub fn of_session(ttl: Duration, expires_in: Duration) -> Self {
+        Renewed { locks: vec![], ttl, expires_in, recall: None, first_token: None }
+    }
 }
 
 /// The result of a release or cancel.

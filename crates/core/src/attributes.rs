@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::id::LeaseKey;
+use crate::id::{LeaseKey, Token};
 use crate::purpose::{Place, Purpose, RunEnd};
 use crate::sections::{Sections, sections};
 use crate::time::WallTime;
@@ -41,6 +41,11 @@ sections! {
         /// Whether a [request for a pool](crate::PoolRequest) was cancelled because another member was granted. Only changes
         /// have this attribute.
         15 => is_superseded: bool,
+        /// Whether an upgrade stores [`Self::first_token`]. Only a [`Convert`](crate::Convert) has this attribute.
+        16 => keeps_first_token: bool,
+        /// The lowest token of the grant before its first upgrade. It tells an upgrade from a second grant to the same
+        /// request after a lost write. No rule reads it, so it does no harm that earlier programs do not store it.
+        17 => first_token: Option<Token>,
     }
 }
 

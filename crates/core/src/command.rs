@@ -158,6 +158,7 @@ impl Command {
             Command::Amend(amend) => Some(&amend.attributes),
             Command::RenewByToken(renew) => Some(&renew.attributes),
             Command::Cancel(cancel) => Some(&cancel.attributes),
+            Command::Convert(convert) => Some(&convert.attributes),
             _ => None,
         }
     }
@@ -171,6 +172,7 @@ impl Command {
             Command::Amend(amend) => Some(&mut amend.attributes),
             Command::RenewByToken(renew) => Some(&mut renew.attributes),
             Command::Cancel(cancel) => Some(&mut cancel.attributes),
+            Command::Convert(convert) => Some(&mut convert.attributes),
             _ => None,
         }
     }
@@ -348,6 +350,8 @@ pub struct Convert {
     pub if_token: Option<Token>,
     /// How long an upgrade to exclusive may wait.
     pub wait: Duration,
+    /// See [`Attributes::keeps_first_token`].
+    pub attributes: Attributes,
 }
 
 /// Moves a grant to another process, with a new lease and higher tokens. The lock is never free in between.

@@ -77,6 +77,8 @@ pub const RECEIPTS_MAX: usize = 500_000;
 pub const RECORD_RECEIPTS_MAX: usize = 64;
 /// Most lost grants that are reported in the keep-alives of one session.
 pub const LOST_GRANTS_MAX: usize = 256;
+/// Releases that a server remembers for the comparisons of one session.
+pub const SESSION_RELEASES_MAX: usize = 32;
 /// Most ended sessions whose reason is remembered.
 pub const ENDED_SESSIONS_MAX: usize = 10_000;
 /// Most jobs. Acquires with `at_least` create jobs up to half of it, and are plain requests beyond that.

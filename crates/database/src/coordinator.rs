@@ -35,7 +35,7 @@ const TIMERS_AT_ONCE_MAX: usize = 64;
 /// 3. In `Rows`: the mutex of one key, then either `index` or `cache`.
 /// 4. `Timers`, `Feed`, `Flows`.
 ///
-/// A mutex of `Locks` is never held while a mutex of `Sessions` or `Rows` is taken, nor the other way round.
+/// A mutex of `Locks` is never held together with one of `Rows`, and is taken before any of `Sessions`.
 /// `keep_alive_mutex` and the mutex of a key are held during a write to the database and are asynchronous. All others
 /// are released before the next `await`.
 pub(crate) struct Coordinator {

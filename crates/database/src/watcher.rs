@@ -26,7 +26,9 @@ use bytes::Bytes;
 use futures::future::join;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use tenure_core::{Change, Revision as ChangeRevision, SessionFilter, SessionId, SubmitError};
+use tenure_core::{
+    Action, Change, Revision as ChangeRevision, SessionFilter, SessionId, SubmitError,
+};
 use tenure_store::{
     Change as Row, Cursor, Expected, Found, Key, Page, Prefix, Revision, StoreError, WatchError,
 };
@@ -252,7 +254,6 @@ impl Watcher {
         let changes = self.changes_of(row);
         for change in &changes {
             self.sessions.note_lost_grant(change);
-            self.sessions.note_release(change);
         }
         if let Some(observer) = &self.observer
             && !changes.is_empty()
@@ -323,6 +324,12 @@ impl Watcher {
         }
     }
 
+    fn is_release_in_own_session(&self, change: &Change) -> bool {
+        let Change::Lock(change) = change else { return false };
+        change.action == Action::Released
+            && change.session.is_some_and(|id| self.sessions.known(id).is_some())
+    }
+
     /// The changes after a cursor, read from the database. After missing changes the stream continues from the
     /// current state.
     fn direct(self: &Arc<Self>, from: Cursor, delay: Duration) -> DirectReader {
@@ -333,8 +340,9 @@ impl Watcher {
             match rows.next().await {
                 Some(Ok(row)) => {
                     let changes = watcher.changes_of(&row);
-                    if is_own {
-                        changes.iter().for_each(|change| watcher.sessions.note_release(change));
+                    // A busy record soon forgets a release, which the session's next comparison needs to know.
+                    if is_own && changes.iter().any(|it| watcher.is_release_in_own_session(it)) {
+                        watcher.observe_record(&row.key, row.value, row.revision).await;
                     }
                     let changes = changes.into_iter().map(|it| (row.cursor.clone(), it)).collect();
                     Some(((Event::Changes(changes), row.cursor), (watcher, rows)))

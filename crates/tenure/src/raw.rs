@@ -82,7 +82,7 @@ impl<'a> Raw<'a> {
         let ttl = ttl.map(Seconds);
         let (name, lease) = (self.of.clone(), Some(lease));
         let body = RenewRequest { name, lease, ttl, note, ..RenewRequest::default() };
-        self.call(Renew(body)).await
+        Ok(self.call(Renew(body)).await?.renewed)
     }
 
     /// Releases a grant.

@@ -1,12 +1,11 @@
 //! Compares what the client of a session says about a request with what is stored. Changes nothing.
 
+use super::Machine;
+use super::state::lock::Lock;
 use super::state::requests::{RequestState, numbered_key};
 use super::state::ticket::Ticket;
-use super::{Machine, Mode};
-use crate::answer::Ended;
 use crate::attributes::Attributes;
 use crate::id::{SessionId, TicketId, Token};
-use crate::limits;
 use crate::text::LockName;
 
 /// What a client says about one lock of a request.
@@ -27,22 +26,25 @@ pub struct Statement {
 pub enum StatedState {
     /// It is in the queue.
     Waits,
-    /// It holds the lock with this token.
-    Holds(Token),
-    /// It holds the lock with this token, or with a higher one from an upgrade.
-    Upgrades(Token),
+    /// It holds the lock.
+    Holds {
+        /// The last token that the client has received for it.
+        token: Token,
+        /// How many of the client's requests hold the lock with this token, as the levels of a re-entrant grant do.
+        levels: u32,
+    },
     /// It has ended, and the server has acknowledged that.
     Closed,
 }
 
-/// How the stored state relates to a [`Statement`].
+/// How the stored state relates to a [`Statement`]. For a grant of several locks, the greatest counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Agreement {
+    /// This very request has held the lock, and its client or a program that has its lease has released it.
+    Released,
     /// They agree.
     Same,
-    /// The grant was released, by its client or by a program that has its lease.
-    Released,
-    /// The grant or the wait has ended in another way that the storage remembers.
+    /// They differ, but what is stored suggests that the grant or the wait has ended in an ordinary way.
     Ended,
     /// Nothing that is stored explains the difference.
     Unexplained,
@@ -64,71 +66,78 @@ impl Machine {
 
     /// Compares one statement.
     pub fn compare(&self, stated: &Statement) -> Agreement {
-        let found = self.ticket_of_statement(stated);
-        let stored_token = found.and_then(|id| self.token_at(id, &stated.name));
-        match (stated.state, found) {
+        let ticket = self.ticket_of_number(stated);
+        let part = ticket.and_then(|id| self.ticket(id).part(&stated.name));
+        let is_granted = ticket.is_some_and(|id| self.ticket(id).is_granted());
+        match (stated.state, ticket.zip(part)) {
             (StatedState::Closed, None) => Agreement::Same,
-            (StatedState::Waits, Some(_)) if stored_token.is_none() => Agreement::Same,
-            (StatedState::Waits, _) if found.is_some() || self.knows_number(stated) => {
+            (StatedState::Waits, Some(_)) if !is_granted => Agreement::Same,
+            (StatedState::Waits, _) if part.is_some() || self.knows_number(stated) => {
                 Agreement::Ended
             }
-            (StatedState::Holds(token), _) if stored_token == Some(token) => Agreement::Same,
-            (StatedState::Upgrades(token), _) if stored_token >= Some(token) => Agreement::Same,
-            (StatedState::Holds(token) | StatedState::Upgrades(token), None)
-                if self.is_level_of_grant(stated, token) =>
+            (StatedState::Holds { token, .. }, Some((id, part)))
+                if is_granted && has_had(token, self.first_token(id), part.token) =>
             {
                 Agreement::Same
             }
-            (StatedState::Holds(token), None) if self.knows_number(stated) => {
-                self.end_of_grant(&stated.name, token)
+            // Only a release takes some locks from a grant, and leaves the others.
+            (StatedState::Holds { .. }, None) if is_granted || self.was_released(stated) => {
+                Agreement::Released
             }
-            // The history has an upgraded grant under its new token, which the client does not know.
-            (StatedState::Upgrades(token), None) if self.knows_number(stated) => {
-                self.end_of_grant(&stated.name, token).min(Agreement::Ended)
+            (StatedState::Holds { token, levels }, None)
+                if self.is_level_of_grant(stated, token, levels) =>
+            {
+                Agreement::Same
+            }
+            (StatedState::Holds { token, .. }, None)
+                if self.knows_number(stated) && self.is_in_history(&stated.name, token) =>
+            {
+                Agreement::Ended
             }
             _ => Agreement::Unexplained,
         }
     }
 
-    fn ticket_of_statement(&self, stated: &Statement) -> Option<TicketId> {
+    fn ticket_of_number(&self, stated: &Statement) -> Option<TicketId> {
         match self.state.requests.get(&numbered_key(stated.session, stated.number))?.state {
-            RequestState::Ticket(id) => self.ticket(id).part(&stated.name).map(|_| id),
+            RequestState::Ticket(id) => Some(id),
             RequestState::Session(_) | RequestState::Ended(..) => None,
         }
     }
 
-    fn token_at(&self, id: TicketId, name: &LockName) -> Option<Token> {
-        let ticket = self.ticket(id);
-        ticket.part(name).map(|part| part.token).filter(|_| ticket.is_granted())
+    /// The history is no proof of that: after a lost write, another request can get the same token.
+    fn was_released(&self, stated: &Statement) -> bool {
+        let session = self.state.sessions.get(&stated.session);
+        session.is_some_and(|session| session.released.contains(&stated.number))
     }
 
     /// Whether the request is a level of a re-entrant grant with this token. A release makes the grant forget the ID of
-    /// its latest level, whichever level has ended. But after a lost write, a later request can have the same token.
-    fn is_level_of_grant(&self, stated: &Statement, token: Token) -> bool {
+    /// its latest level, whichever level has ended. But after a lost write, another request can have the same token.
+    fn is_level_of_grant(&self, stated: &Statement, token: Token, levels: u32) -> bool {
         self.ticket_of_token(&stated.name, token).map(|id| self.ticket(id)).is_some_and(|ticket| {
             let is_earlier = ticket.request_number(None).is_some_and(|it| it < stated.number);
-            ticket.session() == Some(stated.session) && (is_earlier || self.knows_number(stated))
+            let may_have_entered = is_earlier || self.knows_number(stated);
+            ticket.session() == Some(stated.session) && levels <= ticket.depth && may_have_entered
         })
     }
 
+    /// A number can also count as used without ever having arrived, if the session has left many gaps.
     fn knows_number(&self, stated: &Statement) -> bool {
         let session = self.state.sessions.get(&stated.session);
         session.is_some_and(|session| session.sequences.contains(stated.number))
     }
 
-    /// How a request has ended that the storage has seen. It may have seen only its wait, and lost its grant.
-    fn end_of_grant(&self, name: &LockName, token: Token) -> Agreement {
-        let lock = self.state.locks.get(name);
-        let past = lock.and_then(|lock| lock.history().find(|past| past.token == token));
-        let may_have_forgotten = lock.is_none_or(|it| it.history().count() >= limits::HISTORY_MAX);
-        match past.map(|past| past.ended) {
-            Some(Ended::Released) => Agreement::Released,
-            Some(_) => Agreement::Ended,
-            // A single record also counts numbers as used that it has never seen.
-            None if may_have_forgotten && self.mode == Mode::Complete => Agreement::Released,
-            None => Agreement::Unexplained,
-        }
+    fn is_in_history(&self, name: &LockName, token: Token) -> bool {
+        self.state.locks.get(name).into_iter().flat_map(Lock::history).any(|past| {
+            let attributes = self.extensions.history_attributes.get(&past.token);
+            has_had(token, attributes.and_then(|it| it.first_token), past.token)
+        })
     }
+}
+
+/// Whether a grant with this [first](Attributes::first_token) and this latest token may have had `token`.
+fn has_had(token: Token, first: Option<Token>, latest: Token) -> bool {
+    (first.unwrap_or(latest)..=latest).contains(&token)
 }
 
 impl Ticket {

@@ -7,10 +7,11 @@ use super::state::requests::GENERATED_ID_PREFIX;
 use super::state::ticket::Upgrade;
 use super::{Attribution, Machine, Mode};
 use crate::answer::{Answer, Ended, HeldBy, Queued, Refusal, Released};
+use crate::attributes::Attributes;
 use crate::change::{Action, Settled};
 use crate::claim::Claim;
 use crate::command::Convert;
-use crate::id::{RequestKey, TicketId};
+use crate::id::{RequestKey, TicketId, Token};
 use crate::limits;
 use crate::text::{LockName, RequestId};
 
@@ -82,6 +83,7 @@ impl Machine {
             });
         }
         if lock.can_be_exclusive(now) {
+            self.keep_first_token(id, convert);
             self.become_exclusive(id, name);
             return Ok(Answer::Granted(Box::new(self.granted(id))));
         }
@@ -91,7 +93,20 @@ impl Machine {
         if let Some(cycle) = self.cycle_of_upgrade(id, name) {
             return refuse(Refusal::Deadlock(cycle));
         }
+        self.keep_first_token(id, convert);
         Ok(Answer::Queued(self.start_upgrade(id, convert)))
+    }
+
+    fn keep_first_token(&mut self, id: TicketId, convert: &Convert) {
+        if convert.attributes.keeps_first_token && self.first_token(id).is_none() {
+            let first_token = self.ticket(id).parts.as_slice().iter().map(|it| it.token).min();
+            self.update_attributes(id, &Attributes { first_token, ..Default::default() }, |_| {});
+        }
+    }
+
+    /// See [`Attributes::first_token`].
+    pub(super) fn first_token(&self, id: TicketId) -> Option<Token> {
+        self.stored_attributes(id)?.first_token
     }
 
     fn start_upgrade(&mut self, id: TicketId, convert: &Convert) -> Queued {

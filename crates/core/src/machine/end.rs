@@ -225,6 +225,13 @@ impl Machine {
         if let Some(token) = token {
             self.remember_lease(&ticket, ended, token, attribution);
         }
+        if ended == Ended::Released
+            && self.mode == Mode::Complete
+            && let Some(number) = token.and(ticket.request_number(None))
+            && let Some(session) = ticket.session().and_then(|it| self.state.sessions.get_mut(&it))
+        {
+            session.remember_release(number);
+        }
         if let (Some(session), Some(_)) = (ticket.session(), token)
             && let Some(reason) = loss_reported_to_session(ended, attribution)
         {

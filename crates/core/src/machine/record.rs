@@ -18,6 +18,7 @@ pub(super) use loading::LoadedRecord;
 pub use ticket::RecordTicket;
 
 use super::state::ticket::PASSED_OVER;
+use crate::answer::Ended;
 use crate::attributes::Attributes;
 use crate::earlier::runs;
 use crate::id::{LeaseKey, RequestKey, SessionId, TicketId, lease_key, short_lease_key};
@@ -112,6 +113,13 @@ impl RecordState {
     /// The [short keys](short_lease_key) of the last leases that have ended.
     pub fn ended_leases(&self) -> impl Iterator<Item = LeaseKey> {
         self.head.ended_leases.iter().map(|(key, _)| short_lease_key(key))
+    }
+
+    /// Whether the grant with this lease is among the last that have ended, and was released.
+    pub fn was_released(&self, lease: &LeaseKey) -> bool {
+        let mut leases = self.head.ended_leases.iter();
+        let found = leases.rfind(|(key, _)| short_lease_key(key) == short_lease_key(lease));
+        found.is_some_and(|(_, it)| it.ended == Ended::Released)
     }
 
     /// The sessions of all tickets.

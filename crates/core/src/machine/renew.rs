@@ -26,7 +26,7 @@ impl Machine {
                 self.check_session(handle)?;
                 reject_ttl(renew)?;
                 let (ttl, expires_in) = self.extend_session(handle.id);
-                Ok(Answer::Renewed(Renewed { locks: vec![], ttl, expires_in, recall: None }))
+                Ok(Answer::Renewed(Renewed::of_session(ttl, expires_in)))
             }
             Target::Lease(hash) => {
                 let id = self.held_by_lease(hash, renew.name.as_ref())?;
@@ -151,7 +151,8 @@ impl Machine {
         // A client that renews has received the grant.
         self.set_grace(id, None);
         let (locks, recall) = (granted_locks(self.ticket(id)), self.recall_of(id));
-        Answer::Renewed(Renewed { locks, ttl, expires_in, recall })
+        let first_token = self.first_token(id);
+        Answer::Renewed(Renewed { locks, ttl, expires_in, recall, first_token })
     }
 
     pub(super) fn extend_grant(&mut self, id: TicketId, ttl: Duration) -> (Duration, Duration) {

@@ -97,6 +97,7 @@ impl Machine {
             request,
             held: 0,
             waiting: Default::default(),
+            released: VecDeque::new(),
         };
         self.state.sessions.insert(id, session);
         self.index_session(id);

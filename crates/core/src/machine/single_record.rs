@@ -151,6 +151,7 @@ impl Machine {
                 request: None,
                 held: 0,
                 waiting: Default::default(),
+                released: Default::default(),
             }
         })
     }

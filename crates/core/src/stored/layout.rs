@@ -61,7 +61,7 @@ layouts! {
     Amend { name, lease, new_lease, note, ttl } without { can_hand_over, attributes };
     Break { caller, scope, name, reason, token };
     Cancel { caller, names, session, request } without { attributes };
-    Convert { caller, name, lease, to, wait } without { if_token };
+    Convert { caller, name, lease, to, wait } without { if_token, attributes };
     EndDelay { caller, scope, name, reason };
     EndSession { caller, id, by };
     HandOver { caller, name, lease, life, new_lease, request };

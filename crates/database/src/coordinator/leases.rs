@@ -179,7 +179,7 @@ impl Coordinator {
         match self.sessions.extend(flows, handle).await {
             Ok((until, ttl)) => {
                 let expires_in = until.since(self.context.now());
-                Ok(Answer::Renewed(Renewed { locks: vec![], ttl, expires_in, recall: None }))
+                Ok(Answer::Renewed(Renewed::of_session(ttl, expires_in)))
             }
             Err(SessionError::Ended(end)) => Ok(refused(Refusal::SessionEnded(end))),
             Err(SessionError::Submit(error)) => Err(error),

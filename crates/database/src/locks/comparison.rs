@@ -42,28 +42,26 @@ impl Locks {
             entry.state.lock().summary.metadata.restore_numbers(&mut machine);
         }
         Ok(match (machine.compare(stated), stated.state) {
-            (Agreement::Unexplained, StatedState::Holds(token) | StatedState::Upgrades(token))
-                if self.sessions.has_released(stated.session, &stated.name, token) =>
+            (Agreement::Ended | Agreement::Unexplained, StatedState::Holds { token, .. })
+                if self.sessions.has_released(stated, token) || self.is_left_out(stated) =>
             {
                 Agreement::Released
-            }
-            // An attempt to acquire several locks can leave a part behind after another attempt was refused.
-            (Agreement::Unexplained, StatedState::Closed) if self.is_one_of_several(stated) => {
-                Agreement::Ended
             }
             (agreement, _) => agreement,
         })
     }
 
-    /// Whether the stored request is for several locks.
-    fn is_one_of_several(&self, stated: &Statement) -> bool {
-        let Some(entry) = self.known_entry(&stated.name) else { return false };
-        let summary = &entry.state.lock().summary;
-        summary.state.tickets().iter().any(|ticket| {
-            let locks = summary.metadata.lease_locks().get(&ticket.lease());
-            ticket.session() == Some(stated.session)
-                && ticket.request_number() == Some(stated.number)
-                && locks.is_some_and(|locks| locks.len() > 1)
+    /// Whether the request holds other locks, whose records no longer list this one. Only a release does that.
+    fn is_left_out(&self, stated: &Statement) -> bool {
+        let names = self.index.lock().locks_of_session(stated.session);
+        names.iter().filter_map(|name| self.known_entry(name)).any(|entry| {
+            let summary = &entry.state.lock().summary;
+            summary.state.tickets().iter().any(|ticket| {
+                let locks = summary.metadata.lease_locks().get(&ticket.lease());
+                ticket.session() == Some(stated.session)
+                    && ticket.request_number() == Some(stated.number)
+                    && locks.is_some_and(|locks| !locks.contains(&stated.name))
+            })
         })
     }
 

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure_core::{
-    AttachedSession, KeyName, LockName, LostGrant, SessionEnd, SessionId, SessionSecret, Token,
-    limits,
+    AttachedSession, KeyName, LostGrant, SessionEnd, SessionId, SessionSecret, limits,
 };
 use tenure_runtime::Moment;
 use tenure_store::Revision;
 
 use crate::checkpoint::Countdown;
 use crate::sessions::record::SessionRecord;
+use crate::sessions::releases::ReleasedLock;
 
 /// A session, and until when its client may consider it valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub(crate) struct SessionState {
     /// Lost grants that the next keep-alives report.
     pub(super) lost: VecDeque<(Moment, LostGrant)>,
     /// The last grants that were released, the oldest first.
-    pub(super) released: VecDeque<(LockName, Token)>,
+    pub(super) released: VecDeque<ReleasedLock>,
 }
 
 impl SessionState {

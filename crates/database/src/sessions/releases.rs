@@ -1,31 +1,43 @@
 //! The last releases of each session.
 //!
-//! A command may release the lock that it runs under, and its `tenure lock` does not learn of that. The record of a busy
-//! lock soon forgets the release, and a comparison must not take the missing grant for a lost write.
+//! A command may release the lock that it runs under, and its `tenure lock` does not learn of that. A record does not say
+//! which request a past grant belonged to, so the coordinator remembers that when it sees the release.
 
-use tenure_core::{Action, Change, LockName, SessionId, Token};
+use tenure_core::{LockName, RecordState, Statement, Token, limits};
 
 use crate::sessions::Sessions;
 
-/// Releases that are remembered for one session.
-const RELEASES_MAX: usize = 32;
+/// One lock of a grant that was released.
+#[derive(Debug)]
+pub(super) struct ReleasedLock {
+    /// The number of its request.
+    number: u64,
+    name: LockName,
+    token: Token,
+}
 
 impl Sessions {
-    pub(crate) fn note_release(&self, change: &Change) {
-        if let Change::Lock(change) = change
-            && change.action == Action::Released
-            && let Some(token) = change.token
-            && let Some(entry) = change.session.and_then(|id| self.known(id))
-        {
-            let released = &mut entry.state.lock().released;
-            if released.len() == RELEASES_MAX {
-                released.pop_front();
+    /// Remembers the grants that were released between two states of a lock.
+    pub(crate) fn note_releases(&self, name: &LockName, before: &RecordState, after: &RecordState) {
+        for ticket in before.tickets_not_in(after) {
+            if let Some((number, token)) = ticket.request_number().zip(ticket.token())
+                && after.was_released(&ticket.lease())
+                && let Some(entry) = ticket.session().and_then(|id| self.known(id))
+            {
+                let released = &mut entry.state.lock().released;
+                if released.len() == limits::SESSION_RELEASES_MAX {
+                    released.pop_front();
+                }
+                released.push_back(ReleasedLock { number, name: name.clone(), token });
             }
-            released.push_back((change.name.clone(), token));
         }
     }
 
-    pub(crate) fn has_released(&self, id: SessionId, name: &LockName, token: Token) -> bool {
-        self.known(id).is_some_and(|it| it.state.lock().released.contains(&(name.clone(), token)))
+    /// A release with a lower token has only undone an earlier attempt of a request for several locks.
+    pub(crate) fn has_released(&self, stated: &Statement, token: Token) -> bool {
+        let is_proof = |it: &ReleasedLock| {
+            it.number == stated.number && it.name == stated.name && it.token >= token
+        };
+        self.known(stated.session).is_some_and(|it| it.state.lock().released.iter().any(is_proof))
     }
 }

@@ -64,6 +64,7 @@ async fn prepare(server: &Database, wait: Wait, own: &str, next: &str) -> Comman
             to: Claim::Exclusive,
             if_token: None,
             wait: LONG,
+            attributes: Default::default(),
         })),
         _ => Command::Acquire(Box::new(named(request, "second-request"))),
     }

@@ -278,6 +278,7 @@ async fn upgrade_times_out_when_another_coordinator_ends_its_wait() {
         to: Claim::Exclusive,
         if_token: None,
         wait: Duration::from_millis(900),
+        attributes: Default::default(),
     };
     let reply = one.submit(Command::Convert(Box::new(convert))).await.unwrap();
     let settled = reply.outcome.expect("it waits").await.unwrap();

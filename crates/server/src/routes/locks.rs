@@ -2,9 +2,9 @@
 
 use axum::response::Response;
 use tenure_api::{
-    AcquireRequest, BadReason, CheckAnswer, CheckRequest, ConvertRequest, Grant, HandOverRequest,
-    LockView, Locks, LocksQuery, Problem, ReleaseRequest, ReleaseWithDelayRequest, Released,
-    RenewRequest, Renewed,
+    AcquireRequest, BadReason, CheckAnswer, CheckRequest, ConvertRequest, Grant, GrantRenewal,
+    HandOverRequest, LockView, Locks, LocksQuery, Problem, ReleaseRequest, ReleaseWithDelayRequest,
+    Released, RenewRequest,
 };
 use tenure_core::Role;
 
@@ -51,7 +51,7 @@ async fn acquired(
 /// Renews a grant.
 #[utoipa::path(
     post, path = "/v1/locks/{name}/renew", tag = "locks", params(("name" = String, Path, description = "The lock")),
-    request_body = RenewRequest, responses((status = 200, body = Renewed), (status = "default", body = Problem))
+    request_body = RenewRequest, responses((status = 200, body = GrantRenewal), (status = "default", body = Problem))
 )]
 pub(super) async fn renew_lock(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Lock)?;
@@ -67,7 +67,7 @@ pub(super) async fn renew_lock(mut call: Call) -> Result<Response, Error> {
 /// Renews a grant, many grants, or all grants of a session.
 #[utoipa::path(
     post, path = "/v1/renew", tag = "locks", request_body = RenewRequest,
-    responses((status = 200, description = "Renewed; for many leases: results", body = Renewed),
+    responses((status = 200, description = "Renewed; for many leases: results", body = GrantRenewal),
         (status = "default", body = Problem))
 )]
 pub(super) async fn renew_many(mut call: Call) -> Result<Response, Error> {

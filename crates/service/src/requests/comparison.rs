@@ -10,10 +10,10 @@ use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
 use futures::{FutureExt, StreamExt, stream};
-use tenure_api::{BadReason, CompareRequest, Comparison, Difference, OpenRequest};
+use tenure_api::{BadReason, CompareRequest, Comparison, Difference, HeldGrant, OpenRequest};
 use tenure_core::{
     Agreement, Cancel, Command, LockName, Refusal, RequestId, SessionEnd, SessionHandle, SessionId,
-    StatedState, Statement,
+    StatedState, Statement, Token,
 };
 
 use crate::host::{CountedEvent, LostWrite, LostWriteKind};
@@ -29,7 +29,7 @@ const UNLISTED_MAX: usize = 256;
 const CLOSED: &str = "closed";
 /// Requests that are compared at once.
 const CONCURRENT_MAX: usize = 64;
-/// Whatever takes longer is left to a later comparison, so that the client takes no slow record for an outage.
+/// Whatever takes longer is left to a later comparison, so that a slow record does not look like an outage.
 const DURATION_MAX: Duration = Duration::from_secs(3);
 
 /// One request, with what its client says about each of its locks.
@@ -120,7 +120,7 @@ impl Service {
     ) {
         let first = &candidate.statements[0];
         let kind = match first.state {
-            StatedState::Holds(_) | StatedState::Upgrades(_) => {
+            StatedState::Holds { .. } => {
                 comparison.lost.push(first.number);
                 LostWriteKind::Grant
             }
@@ -163,10 +163,15 @@ impl Service {
 /// The requests of which the client says that they hold or wait.
 fn listed(session: SessionId, comparison: &CompareRequest) -> Vec<Candidate> {
     let earlier = BTreeMap::from_iter(comparison.differences.iter().map(|it| (it.number, it)));
+    let mut levels: BTreeMap<(&LockName, Token), u32> = BTreeMap::new();
+    for lock in comparison.requests.iter().flat_map(|request| &request.holds) {
+        *levels.entry((&lock.name, lock.token)).or_default() += 1;
+    }
     let candidate = |request: &OpenRequest| {
         let number = request.number;
-        let holds = if request.upgrading { StatedState::Upgrades } else { StatedState::Holds };
-        let held = request.holds.iter().map(|lock| (&lock.name, holds(lock.token)));
+        let held = request.holds.iter().map(|HeldGrant { name, token }| {
+            (name, StatedState::Holds { token: *token, levels: levels[&(name, *token)] })
+        });
         let awaited = request.waits.iter().map(|name| (name, StatedState::Waits));
         let statement = |(name, state): (&LockName, _)| Statement {
             session,
@@ -187,11 +192,7 @@ fn listed(session: SessionId, comparison: &CompareRequest) -> Vec<Candidate> {
 /// A text that changes with the state of a request. Its locks stay the same, and their tokens only rise.
 fn state_of(request: &OpenRequest) -> String {
     let tokens: u128 = request.holds.iter().map(|lock| u128::from(lock.token.get())).sum();
-    match request {
-        OpenRequest { holds, .. } if holds.is_empty() => "waits".to_owned(),
-        OpenRequest { upgrading: true, .. } => format!("upgrades-{tokens}"),
-        _ => format!("holds-{tokens}"),
-    }
+    if request.holds.is_empty() { "waits".to_owned() } else { format!("holds-{tokens}") }
 }
 
 /// The stored requests that the client would have listed if they were open.

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::{
-    BadReason, CheckAnswer, CheckRequest, Code, ConvertRequest, Grant, HandOverRequest, LostName,
-    Many, ManyResult, Mode, ReleaseRequest, ReleaseWithDelayRequest, Released, RenewRequest,
-    Renewed,
+    BadReason, CheckAnswer, CheckRequest, Code, ConvertRequest, Grant, GrantRenewal,
+    HandOverRequest, LostName, Many, ManyResult, Mode, ReleaseRequest, ReleaseWithDelayRequest,
+    Released, RenewRequest, Renewed,
 };
 use tenure_core::{
     Answer, Attributes, Cancel, Command, Convert, HandOver, Lease, LeaseRecord, LockName, Refusal,
@@ -27,7 +27,7 @@ impl Service {
         &'a self,
         identity: &'a Identity,
         request: RenewRequest,
-    ) -> BoxFuture<'a, Result<Renewed, Error>> {
+    ) -> BoxFuture<'a, Result<GrantRenewal, Error>> {
         Box::pin(async move {
             identity.must_cover_each(request.name.iter())?;
             let target = target(request.lease, request.session)?;
@@ -43,7 +43,7 @@ impl Service {
         identity: &'a Identity,
         lock: LockName,
         request: RenewRequest,
-    ) -> BoxFuture<'a, Result<Renewed, Error>> {
+    ) -> BoxFuture<'a, Result<GrantRenewal, Error>> {
         Box::pin(async move {
             let lease = request.lease.ok_or_else(|| Error::missing("lease"))?;
             let target = Target::Lease(lease.hash());
@@ -57,7 +57,7 @@ impl Service {
         request: &RenewRequest,
         lock: Option<LockName>,
         target: Target,
-    ) -> Result<Renewed, Error> {
+    ) -> Result<GrantRenewal, Error> {
         let renew = renewal(identity, request, lock, target)?;
         match self.execute(renew).await?.answer {
             Answer::Renewed(renewed) => {
@@ -322,6 +322,7 @@ impl Service {
                 to: claim_of_mode(request.mode),
                 if_token,
                 wait,
+                attributes: Attributes { keeps_first_token: true, ..Attributes::default() },
             };
             // A downgrade never waits.
             let is_upgrade = request.mode == Mode::Exclusive;

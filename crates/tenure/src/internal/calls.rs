@@ -91,9 +91,12 @@ calls! {
     };
 
     /// With a note, it does not go to several servers: a late copy would bring an old note back.
-    Renew(RenewRequest) -> Renewed, |c, b| if c.0.note.is_some() { Repeatable } else { Renewal },
+    Renew(RenewRequest) -> GrantRenewal, |c, b| if c.0.note.is_some() { Repeatable } else { Renewal },
     HttpCall::post("/v1/renew", &c.0), b.service.renew(&b.identity, c.0), {
-        answers_with_locks!();
+        fn shorten(GrantRenewal { renewed, .. }: &mut GrantRenewal, shorten: Shorten<'_>) {
+            let several = renewed.locks.iter_mut().flatten().map(|lock| &mut lock.name);
+            renewed.name.iter_mut().chain(several).for_each(shorten);
+        }
         fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
             self.0.name.iter_mut().try_for_each(rename)
         }

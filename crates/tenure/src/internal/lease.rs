@@ -29,7 +29,7 @@ mod validity;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tenure_api::{Comparison, LostEvent, OpenRequest, RecalledEvent, Renewed, Seconds};
+use tenure_api::{Comparison, GrantRenewal, LostEvent, OpenRequest, RecalledEvent, Seconds};
 use tenure_core::budget::OVERDUE_DELAY_MAX;
 use tenure_core::{LockName, Token};
 use tenure_runtime::Moment;
@@ -257,16 +257,21 @@ impl LeaseMachine {
         self.lose_where(|grant| grant.phase == Phase::Held, reason);
     }
 
-    /// The server has renewed a grant that had `sent_with` when the renewal was sent. Another token without an upgrade
-    /// means that the storage has lost the grant, and now has an earlier one or has made a second one.
+    /// The server has renewed a grant that had `sent_with` when the renewal was sent. Another token without an upgrade,
+    /// by any program that has the lease, means that the storage has lost the grant, and now has an earlier or a second one.
     pub(crate) fn check_renewed_tokens(
         &mut self,
         sent_with: &[(LockName, Token)],
-        renewed: &Renewed,
+        GrantRenewal { renewed, first_token, .. }: &GrantRenewal,
     ) {
         let several = renewed.locks.iter().flatten().map(|lock| (&lock.name, lock.token));
         let stored = BTreeMap::from_iter(several.chain(renewed.name.as_ref().zip(renewed.token)));
-        if sent_with.iter().any(|(name, token)| stored.get(name).is_some_and(|it| it != token)) {
+        let is_lost = |(name, token): &(LockName, Token)| match stored.get(name) {
+            Some(stored) if stored > token => first_token.is_none_or(|first| first > *token),
+            Some(stored) => stored < token,
+            None => false,
+        };
+        if sent_with.iter().any(is_lost) {
             let is_unchanged = |grant: &GrantRecord| {
                 grant.phase == Phase::Held && !grant.is_upgrading && grant.tokens == sent_with
             };

@@ -35,9 +35,19 @@ pub(crate) struct Session {
     pub(crate) held: usize,
     #[serde(skip)]
     pub(crate) waiting: TicketSet,
+    /// The numbers of the last requests whose grants were released, the oldest first. Only comparisons read them.
+    #[serde(skip)]
+    pub(crate) released: VecDeque<u64>,
 }
 
 impl Session {
+    pub(crate) fn remember_release(&mut self, number: u64) {
+        if self.released.len() == limits::SESSION_RELEASES_MAX {
+            self.released.pop_front();
+        }
+        self.released.push_back(number);
+    }
+
     pub(crate) fn add_ticket(&mut self, id: TicketId, ticket: &Ticket) {
         self.tickets.insert(id);
         match ticket.is_granted() {

@@ -73,6 +73,7 @@ impl Draw<'_> {
             to,
             if_token,
             wait: self.seconds(&[50, 10, 2, 0]),
+            attributes: Default::default(),
         }
     }
 
@@ -141,6 +142,9 @@ impl Draw<'_> {
             outer_lease: None,
             // Only a cancellation has it.
             is_superseded: false,
+            // Only an upgrade has the one, and stores the other.
+            keeps_first_token: false,
+            first_token: None,
             purpose: self.of(&[None, Some(Purpose::Election), Some(Purpose::Job)]),
             has_other_lock: self.one_in(2),
             outcome: self.one_in(2).then(|| self.run_end()),

@@ -210,7 +210,9 @@ impl World {
         };
         let wait = if words.skip("wait") { words.seconds("wait")? } else { Duration::ZERO };
         let lease = self.lease(&label)?.hash();
-        let convert = Convert { caller: caller(), name, lease, to, if_token: None, wait };
+        let attributes = Default::default();
+        let convert =
+            Convert { caller: caller(), name, lease, to, if_token: None, wait, attributes };
         Ok((format!("{label}^"), Command::Convert(Box::new(convert))))
     }
 

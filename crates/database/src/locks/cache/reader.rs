@@ -200,6 +200,7 @@ impl Locks {
         let before = idle.as_ref().map_or(before, |idle| idle.summary());
         index.update(name, &before, &state.summary);
         drop(index);
+        self.sessions.note_releases(name, &before.state, &state.summary.state);
         // Only a stored record has timers.
         if self.context.scope == Scope::All && (was_stored || is_stored) {
             // Either the read was late, or the database has lost writes. Another read tells.

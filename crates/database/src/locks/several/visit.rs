@@ -103,6 +103,7 @@ impl Visit {
             (Some(Answer::Renewed(whole)), Answer::Renewed(more)) => {
                 whole.locks.extend(more.locks);
                 whole.recall = whole.recall.take().or(more.recall);
+                whole.first_token = whole.first_token.into_iter().chain(more.first_token).min();
             }
             (Some(Answer::Released(whole)), Answer::Released(more)) => {
                 whole.released |= more.released;

@@ -3,6 +3,17 @@
 use serde_json::{Value, json};
 
 use super::Api;
+use super::tables::over_a_database;
+
+everywhere! {
+    release_is_no_loss_even_after_the_history_has_dropped_it
+    request_that_ended_without_its_grant_is_lost
+    release_by_another_request_with_the_same_token_is_no_excuse
+    grant_to_another_caller_with_the_same_token_is_no_excuse
+    converted_grant_is_not_lost
+    second_grant_to_a_request_is_lost_even_after_an_upgrade
+    rest_of_a_partly_released_grant_is_still_compared
+}
 
 /// A session that holds `a` with the number 1.
 struct Client {
@@ -14,7 +25,10 @@ struct Client {
 
 impl Client {
     async fn start() -> Self {
-        let api = Api::start().await;
+        Self::start_at(Api::start().await).await
+    }
+
+    async fn start_at(api: Api) -> Self {
         let opened = api.post("/v1/sessions", json!({"ttl": 600})).await.json;
         let session = opened["session"].clone();
         let body = json!({"session": session, "request_id": "seq-0001"});
@@ -39,6 +53,20 @@ impl Client {
     async fn is_held(&self) -> bool {
         self.api.post("/v1/locks/a/renew", json!({"lease": self.grant["lease"]})).await.status
             == 200
+    }
+
+    /// The storage then knows the number, but no grant of it.
+    async fn cancel(&self, name: &str, request_id: &str) {
+        let body = json!({"session": self.session, "request_id": request_id});
+        assert_eq!(self.api.post(&format!("/v1/locks/{name}/release"), body).await.status, 200);
+    }
+
+    /// Acts on `a` as another program would, which has only the lease.
+    async fn by_lease(&self, action: &str, mut body: Value) -> Value {
+        body["lease"] = self.grant["lease"].clone();
+        let reply = self.api.post(&format!("/v1/locks/a/{action}"), body).await;
+        assert_eq!(reply.status, 200, "{}", reply.text);
+        reply.json
     }
 
     fn holds(&self, token_offset: u64) -> Value {
@@ -77,8 +105,7 @@ async fn request_that_has_changed_since_its_difference_is_not_lost() {
     for request in [
         json!({"number": 2, "waits": ["a"]}),
         json!({"number": 2, "holds": client.holds(1)}),
-        json!({"number": 2, "holds": client.holds(1), "upgrading": true}),
-        json!({"number": 2, "holds": client.holds(2), "upgrading": true}),
+        json!({"number": 2, "holds": client.holds(2)}),
     ] {
         let result =
             client.compare(json!({"requests": [request], "differences": differences})).await;
@@ -103,9 +130,8 @@ async fn only_a_request_that_two_lists_lack_is_cancelled() {
     assert!(!client.is_held().await);
 }
 
-#[tokio::test]
-async fn release_is_no_loss_even_after_the_history_has_dropped_it() {
-    let client = Client::start().await;
+async fn release_is_no_loss_even_after_the_history_has_dropped_it(api: Api) {
+    let client = Client::start_at(api).await;
     let stated = json!({"requests": [{"number": 1, "holds": client.holds(0)}]});
     let mut lease = client.grant["lease"].clone();
     for _ in 0..40 {
@@ -115,16 +141,71 @@ async fn release_is_no_loss_even_after_the_history_has_dropped_it() {
     }
 }
 
-#[tokio::test]
-async fn higher_token_is_accepted_only_during_an_upgrade() {
-    let client = Client::start().await;
-    for mode in ["shared", "exclusive"] {
-        let body = json!({"lease": client.grant["lease"], "mode": mode});
-        assert_eq!(client.api.post("/v1/locks/a/convert", body).await.status, 200);
+async fn request_that_ended_without_its_grant_is_lost(api: Api) {
+    let client = Client::start_at(api).await;
+    client.cancel("b", "seq-0002").await;
+    let stated = json!({"requests": [{"number": 2, "holds": [{"name": "b", "token": 900}]}]});
+    assert_eq!(client.compare_twice(stated).await["lost"], json!([2]));
+}
+
+async fn release_by_another_request_with_the_same_token_is_no_excuse(api: Api) {
+    let client = Client::start_at(api).await;
+    client.cancel("a", "seq-0002").await;
+    client.by_lease("release", json!({})).await;
+    for number in [2, 7] {
+        let stated = json!({"requests": [{"number": number, "holds": client.holds(0)}]});
+        assert_eq!(client.compare_twice(stated).await["lost"], json!([number]));
     }
-    let stated = |upgrading| json!({"requests": [{"number": 1, "holds": client.holds(0), "upgrading": upgrading}]});
-    assert_eq!(client.compare_twice(stated(true)).await, nothing());
-    assert_eq!(client.compare_twice(stated(false)).await["lost"], json!([1]));
+}
+
+async fn grant_to_another_caller_with_the_same_token_is_no_excuse(api: Api) {
+    let client = Client::start_at(api).await;
+    let requests = [1, 2].map(|number| json!({"number": number, "holds": client.holds(0)}));
+    assert_eq!(client.compare_twice(json!({"requests": requests})).await["lost"], json!([2]));
+}
+
+async fn converted_grant_is_not_lost(api: Api) {
+    let client = Client::start_at(api).await;
+    let stated = json!({"requests": [{"number": 1, "holds": client.holds(0)}]});
+    for mode in ["shared", "exclusive", "shared", "exclusive"] {
+        client.by_lease("convert", json!({"mode": mode})).await;
+        assert_eq!(client.compare(stated.clone()).await, nothing());
+    }
+    assert_eq!(client.by_lease("renew", json!({})).await["first_token"], client.grant["token"]);
+    client.by_lease("release", json!({})).await;
+    assert_eq!(client.compare(stated).await["released"], json!([1]));
+}
+
+async fn second_grant_to_a_request_is_lost_even_after_an_upgrade(api: Api) {
+    let client = Client::start_at(api).await;
+    let earlier = json!([{"name": "a", "token": client.grant["token"].as_u64().unwrap() - 1}]);
+    let stated = json!({"requests": [{"number": 1, "holds": earlier, "upgrading": true}]});
+    for mode in ["shared", "exclusive"] {
+        client.by_lease("convert", json!({"mode": mode})).await;
+        assert_eq!(client.compare_twice(stated.clone()).await["lost"], json!([1]));
+    }
+}
+
+async fn rest_of_a_partly_released_grant_is_still_compared(api: Api) {
+    let client = Client::start_at(api).await;
+    let locks = json!([{"name": "b"}, {"name": "c"}]);
+    let body = json!({"session": client.session, "request_id": "seq-0002", "locks": locks});
+    let grant = client.api.post("/v1/acquire", body).await.json;
+    let held = |lock: &Value| json!({"name": lock["name"], "token": lock["token"]});
+    let holds = grant["locks"].as_array().unwrap().iter().map(held);
+    let stated = json!({"requests": [{"number": 2, "holds": Value::from_iter(holds)}]});
+    client.api.post("/v1/release", json!({"lease": grant["lease"], "names": ["b"]})).await;
+    assert_eq!(client.compare(stated.clone()).await, nothing());
+
+    // They push that release out of the server's memory.
+    for number in 3..40 {
+        let body = json!({"session": client.session, "request_id": format!("seq-{number:04}")});
+        let lease = &client.api.post("/v1/locks/b/acquire", body).await.json["lease"];
+        client.api.post("/v1/locks/b/release", json!({"lease": lease})).await;
+    }
+    assert_eq!(client.compare(stated.clone()).await, nothing());
+    client.api.post("/v1/locks/c/break", json!({"reason": "a test", "any": true})).await;
+    assert_eq!(client.compare_twice(stated).await["lost"], json!([2]));
 }
 
 #[tokio::test]

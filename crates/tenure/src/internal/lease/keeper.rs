@@ -138,9 +138,10 @@ fn renew_grant<'a>(client: &'a Client, grant: &'a HeldGrant) -> Renewal<'a> {
         if let Some(Denied::Lost(reason)) = answer.as_ref().err().and_then(Failure::denial) {
             lease.update(|lease, _| lease.renewal_refused(reason));
         }
-        let renewed = answer?;
+        let renewal = answer?;
         lease.update(|lease, now| {
-            lease.check_renewed_tokens(&tokens, &renewed);
+            lease.check_renewed_tokens(&tokens, &renewal);
+            let renewed = renewal.renewed;
             lease.renewed(sent, renewed.valid_for.get());
             if let Some(view) = renewed.recall {
                 let recall = Recall::new(view.within, &view.reason, view.by.as_ref());
