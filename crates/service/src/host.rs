@@ -68,11 +68,13 @@ pub trait Host: Send + Sync + 'static {
     /// Counts an event.
     fn count(&self, _event: CountedEvent<'_>) {}
 
-    /// The only command of a request about locks or sessions goes to the backend. The simulation checks it.
-    fn submitting(&self, _command: &Command) {}
+    /// A command about locks or sessions goes to the backend. The simulation checks it, and returns a number for it.
+    fn submitting(&self, _command: &Command) -> usize {
+        0
+    }
 
-    /// The backend has answered that command.
-    fn answered(&self, _answer: Result<&Answer, &SubmitError>) {}
+    /// The backend has answered the command with this number.
+    fn answered(&self, _number: usize, _answer: Result<&Answer, &SubmitError>) {}
 }
 
 /// An event that servers count.

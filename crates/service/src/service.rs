@@ -86,10 +86,10 @@ impl Service {
         if self.is_short_of_ids(&command) {
             Box::pin(self.admit_request_id(&command)).await?;
         }
-        self.host.submitting(&command);
+        let number = self.host.submitting(&command);
         let requirement = command.requirement();
         let reply = self.backend.submit_unboxed(command).await;
-        self.host.answered(reply.as_ref().map(|reply| &reply.answer));
+        self.host.answered(number, reply.as_ref().map(|reply| &reply.answer));
         match (reply?, requirement) {
             (Reply { answer: Answer::Done, .. }, Some(unmet)) => Err(Error::format_too_low(unmet)),
             (reply, _) => Ok(reply),

@@ -13,7 +13,7 @@ use crate::internal::router::Router;
 use crate::internal::simulated::SimulatedConnection;
 pub use crate::internal::simulated::{Link, LinkError, ServerTask};
 use crate::internal::{Namespace, url};
-use crate::{Connect, ConnectError, Note, Once, RETRY_DEFAULT, Tenure};
+use crate::{Connect, ConnectError, Grant, Note, Once, RETRY_DEFAULT, Tenure};
 
 /// The servers of a URL.
 pub trait Network: Send + Sync + 'static {
@@ -56,6 +56,12 @@ pub async fn embed(
     let router =
         Router::new(runtime.clone(), Connection::Embedded(Embedded::over(service)), 1, None);
     settings.start(runtime, None, router, Namespace::new(url::no_prefix()), RETRY_DEFAULT).await
+}
+
+/// Whether comparisons state that this grant is held. That ends when a server says that it was released.
+pub fn is_compared(grant: &Grant) -> bool {
+    let entry = &grant.held.entry;
+    entry.lease.read(|lease, _| lease.has_number(entry.id))
 }
 
 /// Starts a job as if on the machine with this name and in UTC, and not on the real one.

@@ -99,21 +99,18 @@ impl Checker {
         self.check(|state, _| state.agreement.reported(what));
     }
 
-    /// A comparison has stopped the work under a grant.
-    pub(crate) fn stopped_by_comparison(&self, tokens: &BTreeMap<LockName, Token>) {
-        self.check(|state, _| {
-            if state.loses_writes {
-                return state.agreement.stopped(tokens);
-            }
-            // A client that has missed the news of a break learns of it in this way.
-            let is_held = |(name, token): (&LockName, &Token)| {
-                state.locks.get(name.as_str()).is_some_and(|record| record.has_token(*token))
-            };
-            match tokens.iter().all(is_held) {
-                true => violated(AGREEMENT, format!("{tokens:?} is reported lost, but is stored")),
-                false => Ok(()),
-            }
-        });
+    /// A comparison or a renewal has stopped the work under a grant.
+    pub(crate) fn lost_for_unknown_reason(
+        &self,
+        tokens: &BTreeMap<LockName, Token>,
+        is_compared: bool,
+    ) {
+        self.check(|state, _| state.agreement.stopped(tokens, is_compared));
+    }
+
+    /// A comparison has said that a grant was released. Its client still uses it, and no other program releases grants.
+    pub(crate) fn said_to_be_released(&self, tokens: &BTreeMap<LockName, Token>) {
+        self.report(AGREEMENT, format!("{tokens:?} is said to be released, but is in use"));
     }
 
     /// Runs the acquire of a task, whose requests have the task's name as their note.

@@ -5,6 +5,7 @@
 //! lifetime of a session by their own clock from when they sent the request, as `docs/reference/guarantees.md` says.
 
 mod changes;
+mod companions;
 mod jobs;
 mod lock_task;
 mod locks;
@@ -24,7 +25,7 @@ use tenure_core::{
 };
 
 pub use changes::Progress;
-pub use lock_task::{Ending, GrantLifetime, LockTask, TaskLimits};
+pub use lock_task::{Companion, Ending, GrantLifetime, LockTask, TaskLimits};
 pub(crate) use lock_task::{LOCKS, POOL, lock};
 pub use resources::ResourceJournal;
 pub(crate) use resources::tables as tables_of_resources;

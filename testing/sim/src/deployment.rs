@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use futures::future::{Either, select};
 use parking_lot::Mutex;
-use tenure_core::{Answer, Caller, Command, KeyName, SubmitError, Unready};
-use tenure_service::{Backend, Host as _};
+use tenure_core::{Answer, Caller, Command, KeyName, Role, SubmitError, Unready};
+use tenure_service::{Backend, Host as _, Identity};
 use tokio::sync::{oneshot, watch};
 
 use crate::check::Checker;
@@ -202,9 +202,9 @@ impl Deployment {
         let deployment = self.clone();
         let answering = move |node: Node, backend: Arc<dyn Backend>| async move {
             let host = RequestHost::new(deployment, node, backend.format_version());
-            host.submitting(&command);
+            let number = host.submitting(&command);
             let answer = backend.submit(command).await.map(|reply| reply.answer);
-            host.answered(answer.as_ref());
+            host.answered(number, answer.as_ref());
             answer
         };
         self.visit(from, to, patience, answering).await?
@@ -354,6 +354,19 @@ impl Deployment {
 /// The API key that all clients of a run use.
 pub(crate) fn caller() -> Caller {
     Caller::new(KeyName::new("local").expect("is a key name"))
+}
+
+/// The key of [`caller`].
+pub(crate) fn identity() -> Identity {
+    Identity {
+        name: caller().key,
+        roles: vec![Role::Lock],
+        prefixes: tenure_core::Prefixes::default(),
+        ttl_max: None,
+        quota: None,
+        sha256: None,
+        operators_elsewhere: false,
+    }
 }
 
 /// The part of a duration that can be relied on, in microseconds.

@@ -53,9 +53,9 @@ impl Service {
         session: SessionHandle,
     ) -> BoxFuture<'a, Result<SessionRenewal, Error>> {
         Box::pin(async move {
-            self.host.submitting(&Command::KeepAlive { session });
+            let number = self.host.submitting(&Command::KeepAlive { session });
             let reply = self.backend.keep_alive_periodically(session).await;
-            self.host.answered(reply.as_ref().map(|reply| &reply.answer));
+            self.host.answered(number, reply.as_ref().map(|reply| &reply.answer));
             match reply?.answer {
                 Answer::KeptAlive(kept) => {
                     self.host.count(CountedEvent::Renewed { is_lost: false });

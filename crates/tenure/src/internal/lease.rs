@@ -209,6 +209,11 @@ impl LeaseMachine {
         self.grant_mut(id).number = Some(number);
     }
 
+    #[cfg(feature = "simulation")]
+    pub(crate) fn has_number(&self, id: GrantId) -> bool {
+        self.grants[&id].number.is_some()
+    }
+
     /// The program asks for an upgrade. A late copy of that request can be executed even after a refusal.
     pub(crate) fn begin_upgrade(&mut self, id: GrantId) {
         self.grant_mut(id).is_upgrading = true;

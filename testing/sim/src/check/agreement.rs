@@ -2,6 +2,7 @@
 //! happen (G14).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 
 use tenure_core::{Action, LockName, Token};
 
@@ -20,8 +21,8 @@ pub(super) struct Agreement {
     written: BTreeMap<(String, u64), (String, LockRecord)>,
     stored: BTreeMap<String, LockRecord>,
     /// The grants that the storage has lacked at some time after their commit.
-    gone: BTreeSet<(String, Token)>,
-    /// The token that each upgraded grant had before. A client that has given up its upgrade still works under it.
+    gone: BTreeSet<(String, u64)>,
+    /// The token that each upgraded grant had before. A client that has not learned of the upgrade still works under it.
     upgraded_from: BTreeMap<(String, Token), Token>,
     /// The owner of the latest request of each task that waits for its locks.
     acquiring: BTreeMap<String, Option<String>>,
@@ -46,7 +47,6 @@ impl Agreement {
         now: u64,
     ) -> Finding {
         self.written.insert(version, (name.to_owned(), record.clone()));
-        self.note_upgrades(name, record);
         self.store(name, record.clone());
         // A grant of several locks that has gone back to waiting for one of them is lost, and the server undoes it.
         let waiters = Vec::from_iter(self.stored.values().flat_map(|it| &it.queue));
@@ -83,16 +83,22 @@ impl Agreement {
 
     /// The tokens under which a client may use a stored grant.
     fn tokens_of(&self, name: &str, holder: &HolderRecord) -> impl Iterator<Item = u64> {
-        let earlier = self.upgraded_from.get(&(name.to_owned(), holder.token)).copied();
-        earlier.into_iter().chain([holder.token]).map(Token::get)
+        let earlier = |token: &Token| self.upgraded_from.get(&(name.to_owned(), *token)).copied();
+        successors(Some(holder.token), earlier).map(Token::get)
     }
 
-    fn store(&mut self, name: &str, record: LockRecord) {
+    fn tokens_in(&self, name: &str, record: &LockRecord) -> BTreeSet<u64> {
+        record.holders.iter().flat_map(|holder| self.tokens_of(name, holder)).collect()
+    }
+
+    /// The storage has this state of a lock now.
+    pub(super) fn store(&mut self, name: &str, record: LockRecord) {
+        self.note_upgrades(name, &record);
         let before = self.stored.insert(name.to_owned(), record.clone()).unwrap_or_default();
-        let held = before.holders.iter().map(|holder| holder.token);
-        let tokens = held.chain(record.changes.iter().filter_map(|change| change.token));
-        self.gone
-            .extend(tokens.filter(|it| !record.has_token(*it)).map(|it| (name.to_owned(), it)));
+        let mut tokens = self.tokens_in(name, &before);
+        tokens.extend(record.changes.iter().filter_map(|change| change.token).map(Token::get));
+        let held = self.tokens_in(name, &record);
+        self.gone.extend(tokens.difference(&held).map(|it| (name.to_owned(), *it)));
     }
 
     pub(super) fn acquire_begins(&mut self, task: &str) {
@@ -118,14 +124,15 @@ impl Agreement {
         }
     }
 
-    /// A comparison has stopped the work under a grant.
-    pub(super) fn stopped(&self, tokens: &BTreeMap<LockName, Token>) -> Finding {
-        let is_gone =
-            |(name, token): (&LockName, &Token)| self.gone.contains(&(name.to_string(), *token));
+    /// A comparison or a renewal has stopped the work under a grant. Only a comparison alerts the operator.
+    pub(super) fn stopped(&self, tokens: &BTreeMap<LockName, Token>, is_compared: bool) -> Finding {
+        let is_gone = |(name, token): (&LockName, &Token)| {
+            self.gone.contains(&(name.to_string(), token.get()))
+        };
         if !tokens.iter().any(is_gone) {
             return violated(AGREEMENT, format!("{tokens:?} is reported lost, but is stored"));
         }
-        match self.was_reported || self.limit.is_none() {
+        match self.was_reported || !is_compared || self.limit.is_none() {
             true => Ok(()),
             false => {
                 violated(AGREEMENT, format!("no operator has heard of the loss of {tokens:?}"))
@@ -148,8 +155,7 @@ impl Agreement {
     fn disagreements(&self, beliefs: &Beliefs, now: u64) -> Vec<String> {
         let mut found = Vec::new();
         for (name, token) in beliefs.all(now) {
-            let holders = self.stored.get(name).into_iter().flat_map(|it| &it.holders);
-            if !holders.flat_map(|it| self.tokens_of(name, it)).any(|it| it == token) {
+            if !self.stored.get(name).is_some_and(|it| self.tokens_in(name, it).contains(&token)) {
                 found
                     .push(format!("a client works under {token} of `{name}`, which is not stored"));
             }

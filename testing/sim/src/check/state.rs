@@ -55,6 +55,7 @@ impl CheckerState {
         if self.loses_writes {
             return self.tokens.granted(name, &record);
         }
+        self.agreement.store(name, record.clone());
         self.restore_original_owners(name, &mut record);
         let before = self.locks.remove(name).unwrap_or_default();
         let seen = (|| {

@@ -24,25 +24,33 @@ pub struct TaskLimits {
     pub many: bool,
     /// Whether the library reports a loss its default grace early. That would hide a validity that is too long.
     pub has_grace: bool,
+    /// Whether tasks have [companions](Companion).
+    pub has_companions: bool,
 }
 
 impl TaskLimits {
     /// TTLs that many faults outlast.
     pub fn short(many: bool) -> Self {
         let seconds = Duration::from_secs;
-        TaskLimits { ttls: seconds(1)..=seconds(6), holds_for: seconds(5), many, has_grace: false }
+        let ttls = seconds(1)..=seconds(6);
+        TaskLimits { ttls, holds_for: seconds(5), many, has_grace: false, has_companions: true }
     }
 
     /// The default TTL of the library, and tasks that outlast it.
     pub fn long(many: bool) -> Self {
         let ttl = SESSION_TTL_DEFAULT;
-        TaskLimits { ttls: ttl..=ttl, holds_for: ttl * 2, many, has_grace: false }
+        TaskLimits {
+            ttls: ttl..=ttl,
+            holds_for: ttl * 2,
+            has_companions: false,
+            ..Self::short(many)
+        }
     }
 
     /// One TTL, and tasks that would not end a disagreement with the storage in time by themselves.
     pub fn outlasting_two_ttls(many: bool) -> Self {
         let ttl = Duration::from_secs(3);
-        TaskLimits { ttls: ttl..=ttl, holds_for: ttl * 5, many, has_grace: false }
+        TaskLimits { ttls: ttl..=ttl, holds_for: ttl * 5, ..Self::short(many) }
     }
 
     /// Returns a random TTL.
@@ -74,6 +82,17 @@ pub struct LockTask {
     pub lock_delay: Duration,
     /// How the client ends the grant.
     pub ending: Ending,
+    /// What else happens meanwhile.
+    pub companion: Option<Companion>,
+}
+
+/// What runs beside a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Companion {
+    /// Another caller in the same session makes many short requests, most of them for the task's locks.
+    Caller,
+    /// Another program has the task's lease, and converts its lock.
+    Script,
 }
 
 /// What keeps a grant alive.
@@ -121,6 +140,12 @@ impl LockTask {
             [Want { claim: Claim::Exclusive, .. }] => rng.chance(100),
             _ => false,
         };
+        let companion = match (life, wants.as_slice()) {
+            _ if !limits.has_companions => None,
+            (GrantLifetime::Session, _) if rng.chance(150) => Some(Companion::Caller),
+            (GrantLifetime::Raw, _) | (_, [Want { claim: Claim::Permits { .. }, .. }]) => None,
+            _ => (!converts && rng.chance(200)).then_some(Companion::Script),
+        };
         LockTask {
             name,
             wants,
@@ -136,6 +161,24 @@ impl LockTask {
             converts,
             lock_delay: if rng.chance(100) { millis(1_500) } else { Duration::ZERO },
             ending,
+            companion,
+        }
+    }
+
+    /// Returns a random task of its [`Companion::Caller`].
+    pub fn draw_for_caller(&self, rng: &mut Rng, round: u32, limits: &TaskLimits) -> Self {
+        let millis = Duration::from_millis;
+        LockTask {
+            name: format!("{}-{round}", self.name),
+            wants: if rng.chance(600) { self.wants.clone() } else { wants(rng, limits.many) },
+            wait: if rng.chance(800) { Duration::ZERO } else { millis(500) },
+            gives_up_after: None,
+            holds_for: rng.span(Duration::ZERO, millis(100)),
+            converts: false,
+            lock_delay: Duration::ZERO,
+            ending: Ending::Release,
+            companion: None,
+            ..self.clone()
         }
     }
 }

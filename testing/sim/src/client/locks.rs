@@ -6,13 +6,14 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use futures::future::join;
 use tenure::{
     AcquireError, Code, Error, Grant, GrantError, Loss, LossReason, ReleaseError, State, Tenure,
-    UpgradeError, Wanted,
+    UpgradeError, Wanted, simulation,
 };
 use tenure_core::{Claim, LockName, Token, Want};
 
-use super::{Client, Ending, GrantLifetime, LockTask};
+use super::{Client, Companion, Ending, GrantLifetime, LockTask};
 use crate::check::Belief;
 
 /// How long after the end of a grant's validity `Grant::lost` may resolve in a run without pauses, in microseconds.
@@ -33,8 +34,15 @@ impl Client {
                 let rest = self.with_rng(|rng| rng.span(Duration::ZERO, Duration::from_secs(2)));
                 self.node.sleep(rest).await;
                 self.log(|| format!("begins {task:?}"));
-                match task.life {
-                    GrantLifetime::Raw => self.use_raw_lease(&tenure, &task).await,
+                match (task.life, task.companion) {
+                    (GrantLifetime::Raw, _) => self.use_raw_lease(&tenure, &task).await,
+                    (_, Some(Companion::Caller)) => {
+                        join(
+                            self.use_grant(&tenure, task.clone()),
+                            self.call_beside(&tenure, &task),
+                        )
+                        .await;
+                    }
                     _ => drop(self.use_grant(&tenure, task).await),
                 }
                 self.journal.lock().task = None;
@@ -81,7 +89,12 @@ impl Client {
             self.hold(&task.wants, &grant, task.holds_for / 4).await?;
             grant = self.convert(&mut task, grant).await?;
         }
-        self.hold(&task.wants, &grant, task.holds_for).await?;
+        if task.companion == Some(Companion::Script) {
+            self.hold_for_script(&task, &grant).await?;
+            task.wants[0].claim = Claim::Shared;
+        } else {
+            self.hold(&task.wants, &grant, task.holds_for).await?;
+        }
         match task.ending {
             Ending::Release => self.release(grant).await,
             Ending::GiveUp => self.give_back(grant.tokens()),
@@ -123,7 +136,11 @@ impl Client {
     pub(super) async fn hold(&self, wants: &[Want], grant: &Grant, span: Duration) -> Option<()> {
         let end = self.node.now() + micros(span);
         let mut lost = pin!(grant.lost());
+        let was_compared = simulation::is_compared(grant);
         let loss = loop {
+            if was_compared && !simulation::is_compared(grant) {
+                self.deployment.checker.said_to_be_released(grant.tokens());
+            }
             let valid_until = match self.report_state(wants, grant) {
                 Ok(valid_until) => valid_until,
                 Err(loss) => break loss,
@@ -144,8 +161,8 @@ impl Client {
                 }
             }
         };
-        if loss.reason == LossReason::Unknown && grant.session().is_some() {
-            self.deployment.checker.stopped_by_comparison(grant.tokens());
+        if loss.reason == LossReason::Unknown {
+            self.deployment.checker.lost_for_unknown_reason(grant.tokens(), was_compared);
         }
         self.note_loss(grant.tokens(), &loss);
         // A response that arrives late must not bring the grant back.

@@ -98,7 +98,7 @@ impl Client {
     }
 }
 
-struct NoHost;
+pub(super) struct NoHost;
 
 impl Host for NoHost {}
 

@@ -1,5 +1,6 @@
 //! The server around one request. It reports each command, and the promises in its answer, to the checker.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -26,27 +27,10 @@ pub(super) struct RequestHost {
     arrived: u64,
     /// The format version that its server had then.
     format: FormatVersion,
-    subject: Mutex<Subject>,
-    cancellations: Mutex<Cancellations>,
-}
-
-/// A request can carry several releases and cancellations, and an answer does not name its command. So its cancellations
-/// count as confirmed when all its commands have succeeded.
-#[derive(Default)]
-struct Cancellations {
-    commands: Vec<Cancel>,
-    unanswered_commands: usize,
-}
-
-impl Cancellations {
-    /// Returns those that the answer confirms.
-    fn answer(&mut self, answer: Result<&Answer, &SubmitError>) -> Vec<Cancel> {
-        self.unanswered_commands -= 1;
-        if !matches!(answer, Ok(Answer::Released(_))) {
-            self.commands.clear();
-        }
-        if self.unanswered_commands == 0 { std::mem::take(&mut self.commands) } else { Vec::new() }
-    }
+    /// One for each of its commands.
+    subjects: Mutex<Vec<Subject>>,
+    /// By owner, how long each of its acquires in the queue had waited when it arrived.
+    queued: Mutex<BTreeMap<String, Duration>>,
 }
 
 /// What a command is about, as far as its answer does not contain that.
@@ -57,11 +41,7 @@ enum Subject {
         /// The lock, if it is only one. `None` also for the start of a job, which a free lock can refuse.
         lock: Option<String>,
     },
-    /// An acquire in the queue, which had waited for this long when this request arrived.
-    Queued {
-        owner: String,
-        waited: Duration,
-    },
+    Cancel(Box<Cancel>),
     KeepAlive(SessionId),
     Table(SubmissionId),
     Other,
@@ -72,10 +52,9 @@ impl Host for RequestHost {
         true
     }
 
-    fn submitting(&self, command: &Command) {
+    fn submitting(&self, command: &Command) -> usize {
         let checker = &self.deployment.checker;
-        self.cancellations.lock().unanswered_commands += 1;
-        *self.subject.lock() = match command {
+        let subject = match command {
             Command::Acquire(acquire) => {
                 let owner = acquire.owner.as_ref().expect("the library names an owner").to_string();
                 let RequestName::Client(id) = &acquire.request else {
@@ -107,25 +86,19 @@ impl Host for RequestHost {
                 Subject::Other
             }
             Command::KeepAlive { session } => Subject::KeepAlive(session.id),
-            Command::Cancel(cancel) => {
-                self.cancellations.lock().commands.push(Cancel::clone(cancel));
-                Subject::Other
-            }
+            Command::Cancel(cancel) => Subject::Cancel(cancel.clone()),
             _ => checker.table_command_submitted(command).map_or(Subject::Other, Subject::Table),
         };
         self.log(|| format!("submits {command:?}"));
+        let mut subjects = self.subjects.lock();
+        subjects.push(subject);
+        subjects.len() - 1
     }
 
-    fn answered(&self, answer: Result<&Answer, &SubmitError>) {
+    fn answered(&self, number: usize, answer: Result<&Answer, &SubmitError>) {
         self.log(|| format!("answers {answer:?}"));
         let checker = &self.deployment.checker;
-        for cancel in self.cancellations.lock().answer(answer) {
-            self.deployment.world.count("cancels");
-            let session = cancel.session.map(|session| session.id);
-            let key = RequestKey { session, id: cancel.request.as_str().to_owned() };
-            checker.given_up(key, &cancel.names);
-        }
-        let subject = self.subject.lock().clone();
+        let subject = self.subjects.lock()[number].clone();
         if let Subject::Acquire { owner, .. } = &subject
             && answer != Err(&SubmitError::Unknown)
         {
@@ -150,18 +123,21 @@ impl Host for RequestHost {
             });
             return self.deployment.checker.lost_write_reported(&format!("{lost:?}"));
         }
-        let subject = self.subject.lock().clone();
-        let Subject::Queued { owner, waited } = subject else { return };
+        let queued = self.queued.lock().clone();
         match event {
             CountedEvent::Granted(granted) => {
+                let Some(waited) = queued.get(granted.owner.as_str()) else { return };
                 self.log(|| format!("answers {granted:?}"));
-                self.report_grant(&owner, granted, granted.waited.saturating_sub(waited));
+                let since = granted.waited.saturating_sub(*waited);
+                self.report_grant(granted.owner.as_str(), granted, since);
             }
+            // Only nested locks have deadlocks, and their requests have one acquire each.
             CountedEvent::NotGranted(_, refusal @ Refusal::Deadlock(_)) => {
+                let Some((owner, waited)) = queued.first_key_value() else { return };
                 self.log(|| format!("answers {refusal:?}"));
                 // An earlier attempt of the request may have begun the search.
-                let queued_at = self.arrived.saturating_sub(sure(waited));
-                self.deployment.checker.check_deadlocks(|it, _| it.refused(&owner, queued_at));
+                let queued_at = self.arrived.saturating_sub(sure(*waited));
+                self.deployment.checker.check_deadlocks(|it, _| it.refused(owner, queued_at));
             }
             _ => {}
         }
@@ -172,8 +148,8 @@ impl RequestHost {
     /// The host of a request that arrives at this node now.
     pub(super) fn new(deployment: Deployment, node: Node, format: FormatVersion) -> Self {
         let arrived = deployment.world.now();
-        let subject = Mutex::new(Subject::Other);
-        RequestHost { deployment, node, arrived, format, subject, cancellations: Mutex::default() }
+        let subjects = Mutex::default();
+        RequestHost { deployment, node, arrived, format, subjects, queued: Mutex::default() }
     }
 
     fn report_nesting(&self, owner: &str, lock: &str, note: Option<&Note>) {
@@ -189,7 +165,13 @@ impl RequestHost {
                 self.report_grant(&owner, granted, Duration::ZERO);
             }
             (Subject::Acquire { owner, .. }, Answer::Queued(place)) => {
-                *self.subject.lock() = Subject::Queued { owner, waited: place.waited };
+                self.queued.lock().insert(owner, place.waited);
+            }
+            (Subject::Cancel(cancel), Answer::Released(_)) => {
+                world.count("cancels");
+                let session = cancel.session.map(|session| session.id);
+                let key = RequestKey { session, id: cancel.request.as_str().to_owned() };
+                checker.given_up(key, &cancel.names);
             }
             (Subject::Acquire { owner, lock: Some(lock) }, Answer::Refused(refusal))
                 if matches!(**refusal, Refusal::Held(_)) =>

@@ -6,14 +6,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tenure::Code;
-use tenure_core::{
-    Answer, Command, FirstHolder, LockName, Occupancy, Role, SubmitError, Time, Token,
-};
-use tenure_service::{
-    Backend, Error, Freshness, Host, Identity, NamedGrant, NamedValue, NewTtl, Service,
-};
+use tenure_core::{Answer, Command, FirstHolder, LockName, Occupancy, SubmitError, Time, Token};
+use tenure_service::{Backend, Error, Freshness, Host, NamedGrant, NamedValue, NewTtl, Service};
 
-use super::{Deployment, caller, sure};
+use super::{Deployment, identity, sure};
 use crate::check::{KeyContent, KeyHistory, KeyWrite};
 use crate::world::Node;
 
@@ -251,11 +247,12 @@ impl KeyAction {
 }
 
 impl Host for KeyHost {
-    fn submitting(&self, command: &Command) {
+    fn submitting(&self, command: &Command) -> usize {
         self.node.world().log(|| format!("server {} submits {command:?}", self.node.id().0));
+        0
     }
 
-    fn answered(&self, answer: Result<&Answer, &SubmitError>) {
+    fn answered(&self, _number: usize, answer: Result<&Answer, &SubmitError>) {
         self.node.world().log(|| format!("server {} answers {answer:?}", self.node.id().0));
         if let Ok(Answer::Granted(granted)) = answer {
             *self.granted.lock() = Some(granted.token());
@@ -268,16 +265,4 @@ fn content_of(holder: &FirstHolder) -> KeyContent {
     let value = holder.redis_key.as_ref().map(|key| key.details.as_ref().unwrap_or(&key.value));
     let value = value.map(|bytes| String::from_utf8_lossy(bytes));
     KeyContent { token: holder.token.get(), value: value.unwrap_or_default().into_owned() }
-}
-
-fn identity() -> Identity {
-    Identity {
-        name: caller().key,
-        roles: vec![Role::Lock],
-        prefixes: tenure_core::Prefixes::default(),
-        ttl_max: None,
-        quota: None,
-        sha256: None,
-        operators_elsewhere: false,
-    }
 }

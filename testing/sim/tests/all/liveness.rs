@@ -1,4 +1,5 @@
-//! While only a minority of the servers fails, or one passing fault follows another, the library keeps its locks and learns of its grants.
+//! While only a minority of the servers fails, or one passing fault follows another, the library keeps its locks and
+//! learns of its grants.
 
 use tenure_sim::client::LibraryBug;
 use tenure_sim::{FaultLevel, Plan};

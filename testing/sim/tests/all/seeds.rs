@@ -25,11 +25,13 @@ fn locks_survive_faults() {
         "left the queue",
         "outages",
         "pauses",
+        "requests of a second caller",
         "sessions lost",
         "answered unavailable",
         "answered unknown",
         "silences",
         "upgrades",
+        "upgrades by another program",
         "watches cut off",
     ]);
 }
