@@ -91,7 +91,7 @@ impl Requests {
     pub(super) fn returned(&mut self, owner: &str, name: &str, token: u64) -> Finding {
         let request = self.by_owner.entry(owner.to_owned()).or_default();
         let first = *request.returned_tokens.entry(name.to_owned()).or_insert(token);
-        if first == token || request.has_new_token {
+        if first == token || request.has_new_token || !request.is_remembered(name, &self.ends) {
             return Ok(());
         }
         violated("G6", format!("{owner} got two grants of `{name}`: {first}, {token}"))
@@ -225,6 +225,8 @@ mod tests {
             requests.submitted("o-0", key(0), 1);
             let finding = requests.committed("a", &LockRecord::default(), &with_waiter(0));
             assert_eq!(finding.is_ok(), is_allowed, "{cancellations} {waits}");
+            requests.returned("o-0", "a", 1).unwrap();
+            assert_eq!(requests.returned("o-0", "a", 2).is_ok(), is_allowed);
         }
     }
 }
