@@ -1,5 +1,7 @@
 //! Compares what the client of a session says about a request with what is stored. Changes nothing.
 
+use std::sync::Arc;
+
 use super::Machine;
 use super::state::lock::Lock;
 use super::state::requests::{RequestState, numbered_key};
@@ -17,6 +19,8 @@ pub struct Statement {
     pub number: u64,
     /// The lock.
     pub name: LockName,
+    /// All locks that the client says the request holds.
+    pub held: Arc<[LockName]>,
     /// The state of the request.
     pub state: StatedState,
 }

@@ -13,6 +13,7 @@ use crate::claim::Claim;
 use crate::command::Convert;
 use crate::id::{RequestKey, TicketId, Token};
 use crate::limits;
+use crate::stored::format::FormatVersion;
 use crate::text::{LockName, RequestId};
 
 impl Machine {
@@ -104,8 +105,11 @@ impl Machine {
         }
     }
 
-    /// See [`Attributes::first_token`].
+    /// See [`Attributes::first_token`]. If the format version cannot store it, any lower token may have been the first.
     pub(super) fn first_token(&self, id: TicketId) -> Option<Token> {
+        if self.format < FormatVersion::SECTIONS {
+            return Some(Token::default());
+        }
         self.stored_attributes(id)?.first_token
     }
 

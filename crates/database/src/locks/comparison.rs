@@ -53,8 +53,7 @@ impl Locks {
 
     /// Whether the request holds other locks, whose records no longer list this one. Only a release does that.
     fn is_left_out(&self, stated: &Statement) -> bool {
-        let names = self.index.lock().locks_of_session(stated.session);
-        names.iter().filter_map(|name| self.known_entry(name)).any(|entry| {
+        stated.held.iter().filter_map(|name| self.known_entry(name)).any(|entry| {
             let summary = &entry.state.lock().summary;
             summary.state.tickets().iter().any(|ticket| {
                 let locks = summary.metadata.lease_locks().get(&ticket.lease());

@@ -144,8 +144,13 @@ async fn wait_that_a_failure_has_undone_is_no_lost_write() {
     release(&one, &held).await;
     assert!(outcome.await.is_err());
     assert_eq!(holders(&one, "a").await, 0);
-    let stated =
-        Statement { session: session.id, number: 1, name: name("a"), state: StatedState::Waits };
+    let stated = Statement {
+        session: session.id,
+        number: 1,
+        name: name("a"),
+        held: [].into(),
+        state: StatedState::Waits,
+    };
     assert_eq!(one.compare(&stated).await, Ok(Agreement::Ended));
 }
 

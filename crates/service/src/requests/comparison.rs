@@ -6,6 +6,7 @@
 //! time. Likewise, a stored request that the next list lacks was closed, and will never be wanted again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, try_join_all};
@@ -173,10 +174,12 @@ fn listed(session: SessionId, comparison: &CompareRequest) -> Vec<Candidate> {
             (name, StatedState::Holds { token: *token, levels: levels[&(name, *token)] })
         });
         let awaited = request.waits.iter().map(|name| (name, StatedState::Waits));
+        let names = Arc::from_iter(request.holds.iter().map(|lock| lock.name.clone()));
         let statement = |(name, state): (&LockName, _)| Statement {
             session,
             number,
             name: name.clone(),
+            held: Arc::clone(&names),
             state,
         };
         let difference = Difference::new(number, state_of(request));
@@ -210,7 +213,13 @@ fn unlisted(
     for (number, name) in stored.into_iter().filter(|(number, _)| !open.contains(number)) {
         let is_new = !earlier.contains(&number);
         if !is_new || range.contains(&number) {
-            let statement = Statement { session, number, name, state: StatedState::Closed };
+            let statement = Statement {
+                session,
+                number,
+                name,
+                held: Arc::default(),
+                state: StatedState::Closed,
+            };
             found.entry((is_new, number)).or_default().push(statement);
         }
     }
