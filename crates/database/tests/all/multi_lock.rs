@@ -138,15 +138,17 @@ async fn unknown_outcome_after_a_wait_is_not_reported_as_cancelled() {
 #[tokio::test(start_paused = true)]
 async fn wait_that_a_failure_has_undone_is_no_lost_write() {
     let one = without_lock_b(&store()).await;
-    let held = take(&one, for_long(acquire("a", Duration::ZERO))).await;
     let session = open(&one, LONG).await;
-    let (_, outcome) = queue(&one, named(both(Some(session)), "seq-0001")).await;
+    let first = named(in_session(acquire("a", Duration::ZERO), session), "seq-0001");
+    release(&one, &take(&one, first).await).await;
+    let held = take(&one, for_long(acquire("a", Duration::ZERO))).await;
+    let (_, outcome) = queue(&one, named(both(Some(session)), "seq-0002")).await;
     release(&one, &held).await;
     assert!(outcome.await.is_err());
     assert_eq!(holders(&one, "a").await, 0);
     let stated = Statement {
         session: session.id,
-        number: 1,
+        number: 2,
         name: name("a"),
         held: [].into(),
         state: StatedState::Waits,
