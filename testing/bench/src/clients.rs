@@ -7,6 +7,7 @@ pub mod rust_program;
 mod setup;
 mod table;
 
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
@@ -42,6 +43,9 @@ pub struct ClientOptions {
     /// Only one round in place of three
     #[arg(long)]
     quick: bool,
+    /// Rounds of each load. To see a difference of 5 %, use 15 or more
+    #[arg(long, value_name = "COUNT", default_value = "3", conflicts_with = "quick")]
+    rounds: NonZeroUsize,
     /// Another checkout, whose libraries take the place of Redis, etcd and the plain table
     #[arg(long, value_name = "DIRECTORY")]
     beside: Option<PathBuf>,
@@ -95,7 +99,7 @@ pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
 
 impl ClientOptions {
     fn rounds(&self) -> usize {
-        if self.quick { 1 } else { 3 }
+        if self.quick { 1 } else { self.rounds.get() }
     }
 
     /// Each language has new servers, so that none meets the names that another has left.
