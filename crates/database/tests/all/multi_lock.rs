@@ -1,5 +1,7 @@
 //! Requests for several locks, which are acquired one after the other.
 
+use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tenure_core::{
@@ -188,6 +190,31 @@ async fn refusal_removes_what_an_earlier_attempt_has_left() {
     assert!(matches!(refused(&other, all()).await, Refusal::RequestFinished { .. }));
     assert_eq!(holders(&other, "b").await, 0);
     assert_eq!(other.lock(&name("c")).await.unwrap().queue_length, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_attempt_leaves_the_rest_of_a_partly_delivered_grant() {
+    let store = store();
+    let cut = |is_cut: bool| {
+        let error = is_cut.then(|| StoreError::Unavailable("cut".into()));
+        WriteFault { error, ..WriteFault::default() }
+    };
+    // It acquires both locks, delivers the first, and crashes.
+    let writes = AtomicUsize::new(0);
+    let crashing = with_write_faults(&store, move |key| {
+        cut(key.as_str().starts_with("locks/") && writes.fetch_add(1, Relaxed) >= 3)
+    });
+    let one = coordinator(&crashing, Scope::All).await;
+    let attempt = || Command::Acquire(Box::new(both(None)));
+    assert!(one.submit(attempt()).await.is_err());
+    // It finds both, and fails to deliver the first.
+    let writes = AtomicUsize::new(0);
+    let failing = with_write_faults(&store, move |key| {
+        cut(key.as_str() == "locks/a" && writes.fetch_add(1, Relaxed) >= 1)
+    });
+    let other = coordinator(&failing, Scope::All).await;
+    assert!(other.submit(attempt()).await.is_err());
+    assert_eq!((holders(&other, "a").await, holders(&other, "b").await), (1, 1));
 }
 
 #[tokio::test(start_paused = true)]

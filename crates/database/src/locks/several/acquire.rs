@@ -345,12 +345,13 @@ impl Locks {
     async fn undo(self: &Arc<Self>, acquire: &MultiLockAcquire) -> Result<(), SubmitError> {
         // The first lock that is not held may have been queued, or granted without a response.
         let names: Vec<LockName> = acquire.names.iter().take(acquire.held + 1).cloned().collect();
-        let result = self.undo_once(acquire.attempt, &names).await;
+        let lease = acquire.lease();
+        let result = self.undo_once(acquire.attempt, &lease, &names).await;
         if let (Err(_), Life::Session(handle)) = (&result, acquire.request.life) {
             let (locks, attempt) = (self.clone(), acquire.attempt);
             self.context.spawn(async move {
                 while locks.may_retry_undo(&handle).await {
-                    if locks.undo_once(attempt, &names).await.is_ok() {
+                    if locks.undo_once(attempt, &lease, &names).await.is_ok() {
                         return;
                     }
                 }
@@ -359,9 +360,11 @@ impl Locks {
         result
     }
 
+    /// Stops at a lock that another attempt has delivered, because nothing would release it if the rest were undone.
     async fn undo_once(
         self: &Arc<Self>,
         attempt: u64,
+        lease: &[u8; 32],
         names: &[LockName],
     ) -> Result<(), SubmitError> {
         let mut result = Ok(());
@@ -371,8 +374,18 @@ impl Locks {
             if self.submit_step(name, Command::Tick, step).await.is_err() {
                 result = Err(SubmitError::Unknown);
             }
+            if !is_redis_lease(lease) && self.is_delivered(name, lease) {
+                break;
+            }
         }
         result
+    }
+
+    fn is_delivered(&self, name: &LockName, lease: &[u8; 32]) -> bool {
+        let Some(entry) = self.known_entry(name) else { return false };
+        let summary = &entry.state.lock().summary;
+        let ticket = summary.state.ticket_of_lease(lease);
+        ticket.is_some_and(|it| !summary.metadata.undelivered().contains(&it.id))
     }
 
     /// Waits for the retry interval. Returns false if the session has ended, which frees its locks, or this process
