@@ -441,7 +441,8 @@ impl Grant {
             }
             Err(_) => return Err(ReleaseError::Unknown(self.request.clone())),
         };
-        self.needs_release = false;
+        // The loss of one lock ends the wait for the answer, and the others may still be held.
+        self.needs_release = result.is_err() && self.tokens().len() > 1;
         if let Some(run) = &mut self.run {
             run.report = None;
         }
