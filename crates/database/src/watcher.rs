@@ -40,7 +40,7 @@ use crate::feed::{DirectReader, Event, Feed, Subscription};
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::stored::page::PAGES;
-use crate::locks::stored::record::lock_of;
+use crate::locks::stored::record::{LOCKS, lock_changes, lock_of};
 use crate::meta::{META, meta_key};
 use crate::options::{Observer, Scope};
 use crate::rows::Rows;
@@ -267,8 +267,8 @@ impl Watcher {
     /// What a write of a record changed.
     fn changes_of(&self, row: &Row) -> Vec<Change> {
         let Some(value) = &row.value else { return vec![] };
-        if let Some(name) = lock_of(&row.key) {
-            let mut changes = self.locks.changes_of(&name, value);
+        if row.key.as_str().starts_with(LOCKS) {
+            let mut changes = lock_changes(value);
             self.locks.add_outer_locks(&mut changes);
             return changes;
         }

@@ -6,7 +6,6 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 use tenure_core::{
     Acquire, Command, LeaseRecord, LockName, Machine, Refusal, Settled, SubmitError, Superseded,
@@ -127,8 +126,6 @@ pub(crate) struct EntryState {
     /// Only for databases with stale reads: the state that our last successful write replaced, and so proved to be
     /// current then. `snapshot` proves nothing, because it can come from a stale read.
     pub(crate) confirmed: Option<RecordSnapshot>,
-    /// In a server, the worker's latest write, until the watch reports it or the write turns out not to be acknowledged.
-    pub(crate) own_write: Option<OwnWrite>,
     pub(crate) summary: RecordSummary,
     pub(crate) deadlines: ObservedDeadlines,
     pub(crate) pending: PendingQueue<PendingCommand>,
@@ -159,13 +156,6 @@ pub(crate) struct EntryState {
     pub(crate) retry_at: Option<Moment>,
     /// Whether a task watches this record alone, for the waiters of a program without a server.
     pub(crate) watched: bool,
-}
-
-/// A value and its decoded form. The author in the value makes it unique.
-#[derive(Debug)]
-pub(crate) struct OwnWrite {
-    pub(crate) value: Bytes,
-    pub(crate) after: RecordSnapshot,
 }
 
 /// What the worker takes at once.

@@ -180,7 +180,7 @@ impl Locks {
     }
 
     /// Returns false if the state is not newer.
-    pub(super) fn observe_in(
+    fn observe_in(
         &self,
         name: &LockName,
         state: &mut EntryState,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tenure_core::{FormatVersion, LeaseKey, Machine, RecordState, Time};
 use tenure_runtime::Moment;
-use tenure_store::{Expected, Revision};
+use tenure_store::Expected;
 
 use crate::locks::cache::counts::RecordCounts;
 use crate::locks::cache::observed_deadlines::machine_time;
@@ -41,11 +41,6 @@ impl RecordSnapshot {
     /// A new state machine, as of the last write.
     pub(crate) fn open(&self) -> Machine {
         self.content.open(self.now, self.format)
-    }
-
-    /// The same content as the write with this revision.
-    pub(crate) fn written_at(self, revision: Revision) -> Self {
-        RecordSnapshot { expected: Expected::Revision(revision), floor: revision.order(), ..self }
     }
 
     /// The logical time of the record at `at`.

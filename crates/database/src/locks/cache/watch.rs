@@ -32,7 +32,6 @@ impl Locks {
         value: Option<Bytes>,
         revision: Revision,
     ) {
-        self.observe_own_write(name, value.as_ref(), revision);
         if self.recognize(name, revision.order()) {
             return;
         }
@@ -53,28 +52,6 @@ impl Locks {
                 _ if self.context.health.is_stopping() => return,
                 _ => self.context.sleep(self.context.jitter(RETRY_DELAY)).await,
             }
-        }
-    }
-
-    /// What a write changed. The changes of an own write share their texts with the lock's state.
-    pub(crate) fn changes_of(&self, name: &LockName, value: &Bytes) -> Vec<tenure_core::Change> {
-        let own = self.known_entry(name).and_then(|entry| {
-            let state = entry.state.lock();
-            state.own_write.as_ref().filter(|own| own.value == *value)?.after.record.clone()
-        });
-        own.map_or_else(|| lock_changes(value), |record| record.reported_changes())
-    }
-
-    /// Saves decoding a write of the lock's worker, which the watch usually reports before the worker has the response. That
-    /// worker then serves the waiters and sets the timer.
-    fn observe_own_write(&self, name: &LockName, value: Option<&Bytes>, revision: Revision) {
-        let Some(entry) = self.known_entry(name) else { return };
-        let mut state = entry.state.lock();
-        if let Some(own) = state.own_write.take_if(|own| Some(&own.value) == value) {
-            // Like any event, it is seen now, and does not count as a read.
-            let seen_at = self.context.now();
-            let after = RecordSnapshot { seen_at, read_at: Moment::default(), ..own.after };
-            self.observe_in(name, &mut state, after.written_at(revision));
         }
     }
 

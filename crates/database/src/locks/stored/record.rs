@@ -76,38 +76,27 @@ impl LockRecord {
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
         let format = format_of(bytes)?;
-        let (mut record, mut sections): (Self, _) = match format >= FormatVersion::PAGES {
+        let (record, sections) = match format >= FormatVersion::PAGES {
             true => decode_with_sections(&decompress(bytes)?)?,
             false => decode_with_sections(bytes)?,
         };
-        let mut stored: BTreeMap<usize, Attributes> =
-            sections.take(CHANGE_ATTRIBUTES).unwrap_or_default();
-        for (index, change) in record.changes.iter_mut().enumerate() {
-            if let Change::Lock(change) = change {
-                change.attributes = stored.remove(&index).map(Box::new);
-            }
-        }
         Ok(LockRecord { format, sections, ..record })
-    }
-
-    /// The changes as readers get them. They are the same before the record is encoded and after it is decoded.
-    pub(crate) fn reported_changes(&self) -> Vec<Change> {
-        let mut changes = self.changes.clone();
-        for change in &mut changes {
-            change.set_time(Some(self.wall));
-            if let Change::Lock(change) = change {
-                let marked = || marks::of_grant(change.owner.as_ref()?, change.note.as_ref());
-                change.attributes = change.attributes.take().or_else(|| marked().map(Box::new));
-                change.under = None;
-            }
-        }
-        changes
     }
 }
 
 /// What the write of a lock's record changed. Nothing if the record cannot be read.
 pub(crate) fn lock_changes(value: &[u8]) -> Vec<Change> {
-    LockRecord::decode(value).map(|record| record.reported_changes()).unwrap_or_default()
+    let Ok(mut record) = LockRecord::decode(value) else { return Vec::new() };
+    let mut stored: BTreeMap<usize, Attributes> =
+        record.sections.take(CHANGE_ATTRIBUTES).unwrap_or_default();
+    for (index, change) in record.changes.iter_mut().enumerate() {
+        change.set_time(Some(record.wall));
+        if let Change::Lock(change) = change {
+            let marked = || marks::of_grant(change.owner.as_ref()?, change.note.as_ref());
+            change.attributes = stored.remove(&index).or_else(marked).map(Box::new);
+        }
+    }
+    record.changes
 }
 
 fn attributes_of(changes: &[Change]) -> BTreeMap<usize, &Attributes> {
@@ -164,7 +153,6 @@ mod tests {
         record.changes.push(change(election));
         record.sections.put(900, &7);
         assert_eq!(lock_changes(&record.encode()), [change(job), change(election)]);
-        assert_eq!(record.reported_changes(), [change(job), change(election)]);
         let mut next = LockRecord::decode(&record.encode()).unwrap();
         next.changes = vec![change(None), change(None)];
         assert_eq!(lock_changes(&next.encode()), [change(job), change(job)]);

@@ -6,19 +6,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use tenure_core::{Action, Answer, Change, SubmitError, Time, Unready};
 use tenure_runtime::Moment;
+use tenure_store::Expected;
 
 use crate::conditional_write::{ABSENCE_TRUSTED_FOR, ConditionalWrite, WriteOutcome};
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
-use crate::locks::cache::entry::{LockEntry, OwnWrite, PendingCommand};
+use crate::locks::cache::entry::{LockEntry, PendingCommand};
 use crate::locks::cache::snapshot::RecordSnapshot;
 use crate::locks::stored::content::RecordContent;
 use crate::locks::stored::layout::TicketLayout;
 use crate::locks::stored::record::{LockRecord, lock_key};
 use crate::locks::worker::decide::BatchResult;
 use crate::locks::worker::{BatchOutcome, CommandBatch};
-use crate::options::Scope;
 use crate::record::{Author, Authorship};
 use crate::scheduler::Flows;
 
@@ -57,25 +57,22 @@ impl Locks {
             self.delete_pages(content.pages_not_in(&snapshot.content)).await;
             return BatchOutcome::Read;
         }
-        // Its times count from `at`, like the validity of its grants.
-        let after = RecordSnapshot {
-            now: record.now,
-            record: Some(record.into()),
-            content: content.clone(),
-            seen_at: at,
-            age: Duration::ZERO,
-            read_at: at,
-            ..*snapshot
-        };
-        if self.context.scope == Scope::All {
-            entry.state.lock().own_write =
-                Some(OwnWrite { value: value.clone(), after: after.clone() });
-        }
         let outcome = self.write_record(flows, entry, batch, snapshot, value, author).await;
         self.note_confirmed(entry, outcome, snapshot);
-        match outcome {
-            WriteOutcome::Written(revision) => self.observe(entry, after.written_at(revision)),
-            _ => entry.state.lock().own_write = None,
+        if let WriteOutcome::Written(revision) = outcome {
+            // Its times count from `at`, like the validity of its grants.
+            let after = RecordSnapshot {
+                expected: Expected::Revision(revision),
+                floor: revision.order(),
+                now: record.now,
+                record: Some(record.into()),
+                content: content.clone(),
+                seen_at: at,
+                age: Duration::ZERO,
+                read_at: at,
+                ..*snapshot
+            };
+            self.observe(entry, after);
         }
         let unused_pages = match outcome {
             WriteOutcome::Written(_) | WriteOutcome::Overwritten => {
