@@ -25,8 +25,7 @@ const TIMERS_AT_ONCE_MAX: usize = 64;
 /// All parts of a running database backend. Each owns its state and the mutexes around it.
 ///
 /// The parts use each other in one direction only: [`Watcher`] uses all others, [`Locks`] and [`Rows`] use
-/// [`Sessions`], and all use [`Context`] and [`Timers`]. `Locks` reaches the watcher only through the callback
-/// [`Locks::catch_up`].
+/// [`Sessions`], and all use [`Context`] and [`Timers`].
 ///
 /// Where several mutexes are held, they are taken in this order:
 ///
@@ -66,16 +65,6 @@ impl Coordinator {
             feed.clone(),
             observer,
         ));
-        let weak = Arc::downgrade(&watcher);
-        locks.catch_up.get_or_init(|| {
-            Box::new(move || {
-                let watcher = weak.upgrade();
-                Box::pin(async move {
-                    let Some(watcher) = watcher else { return false };
-                    watcher.catch_up_by_watch().await == Ok(true)
-                })
-            })
-        });
         Coordinator { context, timers, feed, sessions, rows, locks, watcher }
     }
 

@@ -64,8 +64,10 @@ mod record;
 mod rows;
 mod scheduler;
 mod sessions;
+mod single_flight;
 mod status;
 mod timers;
+mod watch_progress;
 mod watcher;
 
 pub use database::Database;

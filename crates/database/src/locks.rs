@@ -9,8 +9,8 @@ mod views;
 pub(crate) mod worker;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
-use std::sync::{Arc, OnceLock};
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -33,12 +33,10 @@ use crate::options::Scope;
 use crate::scheduler::Flow;
 use crate::sessions::{SessionError, Sessions};
 use crate::timers::Timers;
+use crate::watch_progress::WatchProgress;
 
 /// Locks that a program without a server keeps in memory before it forgets idle ones.
 const ENTRIES_MAX: usize = 10_000;
-
-/// Waits until all writes that were acknowledged before have been observed. False: that has failed, or the driver cannot tell.
-pub(crate) type CatchUp = Box<dyn Fn() -> BoxFuture<'static, bool> + Send + Sync>;
 
 /// The locks that this coordinator knows. [`Coordinator`](crate::coordinator::Coordinator) defines the order of the
 /// mutexes.
@@ -53,13 +51,13 @@ pub(crate) struct Locks {
     /// The number of the last resync.
     resync: AtomicU32,
     planned: Mutex<PlannedStates>,
-    /// Set at the start, once there is a watcher.
-    pub(crate) catch_up: OnceLock<CatchUp>,
+    pub(crate) watch_progress: Arc<WatchProgress>,
 }
 
 impl Locks {
     pub(crate) fn new(context: Arc<Context>, timers: Arc<Timers>, sessions: Arc<Sessions>) -> Self {
         Locks {
+            watch_progress: Arc::new(WatchProgress::new(context.clone())),
             context,
             timers,
             sessions,
@@ -68,7 +66,6 @@ impl Locks {
             cached: Timers::default(),
             resync: AtomicU32::new(0),
             planned: Mutex::default(),
-            catch_up: OnceLock::new(),
         }
     }
 

@@ -8,7 +8,7 @@
 //! The cursor is taken before the list, so no write falls between the two, but one can arrive twice or out of order. If
 //! the watch reports revision 43 of a lock, and the list then returns 42, the cache keeps 43. The invariant is that all
 //! writes up to the cursor in `progress` have been observed. A caller that needs current data waits for that cursor to
-//! advance (`catch_up.rs`).
+//! advance (`watch_progress.rs`).
 //!
 //! A database keeps only its recent changes. If the watch has missed some, a *resync* follows: `progress` becomes
 //! `None`, all records are listed again, and the feed restarts, which tells its readers of the gap. A list shows no
@@ -17,7 +17,6 @@
 //! A program without a server (`Scope::Own`) does none of this. Each of its subscriptions has a watch of its own.
 
 mod catch_up;
-mod single_flight;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,7 +31,6 @@ use tenure_core::{
 use tenure_store::{
     Change as Row, Cursor, Expected, Found, Key, Page, Prefix, Revision, StoreError, WatchError,
 };
-use tokio::sync::watch;
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::error::CallError;
@@ -48,10 +46,8 @@ use crate::rows::record::change_of;
 use crate::scheduler::Flow;
 use crate::sessions::Sessions;
 use crate::sessions::record::{SESSIONS, SessionRecord, session_of};
-use crate::watcher::single_flight::SingleFlight;
-
-/// The key of the record that shows whether the database accepts writes, and whether a watch or list is current.
-const TEST_RECORD: &str = "health";
+use crate::single_flight::SingleFlight;
+use crate::watch_progress::{Progress, RETRY_DELAY, TEST_RECORD, WatchProgress};
 
 /// Records read at once.
 const PAGE_RECORDS_MAX: usize = 500;
@@ -63,9 +59,6 @@ const PING_INTERVAL: Duration = Duration::from_secs(2);
 /// server are its own, and its writes must not compete with a read after each of them.
 const SESSION_CHANGES_DELAY: Duration = Duration::from_millis(20);
 
-/// Delay before a failed request is repeated.
-const RETRY_DELAY: Duration = Duration::from_millis(200);
-
 /// Observes all records and passes changes on to the caches, the feed and the observer.
 pub(crate) struct Watcher {
     context: Arc<Context>,
@@ -74,28 +67,8 @@ pub(crate) struct Watcher {
     locks: Arc<Locks>,
     feed: Arc<Feed>,
     observer: Option<Observer>,
-    /// `None` during a resync, and without a server.
-    progress: watch::Sender<Option<Progress>>,
-    watch_wait: SingleFlight<Result<bool, SubmitError>>,
+    progress: Arc<WatchProgress>,
     lock_list: SingleFlight<Result<(), SubmitError>>,
-}
-
-/// How far records have been observed.
-#[derive(Clone)]
-struct Progress {
-    cursor: Cursor,
-    /// The highest observed revision of `TEST_RECORD`. A server that writes that record can tell by this when the watch
-    /// has reached its write.
-    test_revision: Option<u64>,
-}
-
-impl Progress {
-    fn advance(&mut self, row: Row) {
-        self.cursor = row.cursor;
-        if row.key.as_str() == TEST_RECORD {
-            self.test_revision = self.test_revision.max(Some(row.revision.order()));
-        }
-    }
 }
 
 type Changes = BoxStream<'static, Result<Row, WatchError>>;
@@ -114,14 +87,13 @@ impl Watcher {
         observer: Option<Observer>,
     ) -> Self {
         Watcher {
+            progress: locks.watch_progress.clone(),
             context,
             sessions,
             rows,
             locks,
             feed,
             observer,
-            progress: watch::Sender::new(None),
-            watch_wait: SingleFlight::new(),
             lock_list: SingleFlight::new(),
         }
     }
@@ -199,7 +171,7 @@ impl Watcher {
             progress.test_revision = progress.test_revision.max(test_revision?);
             if is_complete {
                 self.rows.index.end_recount();
-                self.progress.send_replace(Some(progress));
+                self.progress.current.send_replace(Some(progress));
                 return Ok(changes);
             }
             self.report_gap().await;
@@ -208,7 +180,7 @@ impl Watcher {
 
     /// Lets the feed begin after the last observed change.
     pub(crate) fn restart_feed(&self) {
-        if let Some(progress) = &*self.progress.borrow() {
+        if let Some(progress) = &*self.progress.current.borrow() {
             self.feed.restart(progress.cursor.clone(), self.context.wall());
         }
     }
@@ -219,7 +191,7 @@ impl Watcher {
             while let Some(Ok(row)) = rows.next().await {
                 let changes = self.observe_change(&row).await;
                 self.feed.push(row.cursor.clone(), changes, self.context.wall());
-                self.progress.send_modify(|it| {
+                self.progress.current.send_modify(|it| {
                     if let Some(progress) = it {
                         progress.advance(row)
                     }
@@ -240,7 +212,7 @@ impl Watcher {
     }
 
     async fn report_gap(&self) {
-        self.progress.send_replace(None);
+        self.progress.current.send_replace(None);
         tracing::warn!(
             event = "watch_resync",
             "this server has missed changes in the database, and reads all records again to \

@@ -43,7 +43,7 @@ impl Coordinator {
 
     /// Returns whether the index is current. A database that is full, or whose watch stalls, can still be listed.
     async fn update_row_index(&self) -> bool {
-        self.watcher.catch_up_by_watch().await == Ok(true)
+        self.locks.watch_progress.catch_up().await == Ok(true)
     }
 
     pub(crate) async fn lock_views(&self, page: &Page<'_>) -> Result<Vec<LockView>, SubmitError> {

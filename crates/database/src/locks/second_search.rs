@@ -69,7 +69,7 @@ impl Locks {
         if !self.holds_and_waits(name, ticket) {
             return None;
         }
-        if !self.catch_up.get()?().await {
+        if self.watch_progress.catch_up().await != Ok(true) {
             self.context.sleep(WATCH_DELAY).await;
         }
         cycle_in_records(&**self, name, ticket)?;
