@@ -9,7 +9,7 @@ use std::path::Path;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD_NO_PAD as BASE64;
 use serde::{Deserialize, Serialize};
-use tenure_store::redaction::shown_file;
+use tenure_store::redaction::shown_path;
 
 use crate::connection::Connection;
 use crate::failure::Failure;
@@ -86,7 +86,7 @@ impl Invitation {
 }
 
 fn read_certificates(path: &Path) -> Result<String, Failure> {
-    let shown = shown_file(path);
+    let shown = shown_path(path);
     let shown = shown.display();
     let text = std::fs::read_to_string(path).map_err(|error| {
         Failure::usage(format!("cannot read {shown}: {error} (check --ca or TENURE_CA)"))

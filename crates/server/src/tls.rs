@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{InconsistentKeys, RootCertStore, ServerConfig};
-use tenure_store::redaction::shown_file;
+use tenure_store::redaction::{shown_file, shown_path};
 use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate, X509Version};
 
@@ -325,7 +325,7 @@ fn warnings(certificate: &CertificateDer<'_>, now: ASN1Time) -> Vec<String> {
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let bytes =
-        read_bytes(path).map_err(|error| TlsError::Unreadable { path: shown_file(path), error })?;
+        read_bytes(path).map_err(|error| TlsError::Unreadable { path: shown_path(path), error })?;
     let chain = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|error| TlsError::Pem { path: path.to_owned(), error })?;
     if chain.is_empty() { Err(TlsError::Empty { path: path.to_owned() }) } else { Ok(chain) }

@@ -131,7 +131,7 @@ pub fn open(url: &StoreUrl) -> BoxFuture<'_, Result<Arc<dyn Store>, OpenError>> 
         }
         tls_demands::log_warnings(url);
         let store = open_with_driver(&with_full_paths(url)?).await;
-        let store = store.map_err(OpenError::with_certificate_advice)?;
+        let store = store.map_err(|error| error.with_advice(url))?;
         Ok(intercept(store, Arc::new(ErrorLogger::new(url))))
     })
 }

@@ -1,6 +1,6 @@
 //! Errors, divided by what the caller can do next.
 
-use crate::url::BadUrl;
+use crate::url::{BadUrl, StoreUrl};
 
 /// Why a request to a store failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -71,8 +71,14 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    /// Adds what would help, if a client library reports an error that TLS can cause.
-    pub(crate) fn with_certificate_advice(mut self) -> Self {
+    /// Adds what would help, if a client library reports an error that TLS can cause, or if the URL looks mistyped.
+    pub(crate) fn with_advice(mut self, url: &StoreUrl) -> Self {
+        if let OpenError::Credentials { why, .. } | OpenError::Unfit { why, .. } = &mut self
+            && url.has_hidden_part()
+        {
+            *why = "the reason is hidden, because the user or the path may contain a password (write USER:PASSWORD@HOST, and \
+                options after a `?`)".into();
+        }
         if let OpenError::Unavailable { why, .. } | OpenError::Unfit { why, .. } = &mut self
             && let Some(advice) = certificate_advice(why).or_else(|| closed_connection_advice(why))
         {
@@ -144,7 +150,7 @@ mod tests {
     fn certificate_errors_name_what_to_change() {
         let advised = |why: &str| {
             let error = OpenError::Unavailable { url: "db".into(), why: why.into() };
-            error.with_certificate_advice().to_string()
+            error.with_advice(&"memory:".parse().unwrap()).to_string()
         };
         for (why, word) in [
             ("invalid peer certificate: UnknownIssuer", "`ca`"),

@@ -7,8 +7,6 @@ use std::path::{Path, PathBuf};
 pub const HIDDEN: &str = "…";
 /// The length of the shortest API key.
 const SECRET_BYTES_MIN: usize = 16;
-/// No secret ends like this.
-const EXTENSIONS: [&str; 6] = [".creds", ".crt", ".key", ".pem", ".toml", ".txt"];
 
 /// An invalid value, unless it has the form of a generated secret, or of a URL with a password.
 pub fn shown_value(value: &str) -> &str {
@@ -17,15 +15,19 @@ pub fn shown_value(value: &str) -> &str {
     if has_password || words.any(|word| word.len() >= SECRET_BYTES_MIN) { HIDDEN } else { value }
 }
 
-/// The path of a file that cannot be read, whose setting may have the content of the file in place of its name. The
-/// part that does not exist is shown only if it is plainly a path.
+/// The value of a setting that names the file of a secret, and so may be the secret itself. Only the part that exists is shown.
 pub fn shown_file(path: &Path) -> PathBuf {
     let existing = path.ancestors().find(|part| part.symlink_metadata().is_ok());
-    let existing = existing.unwrap_or(Path::new(""));
-    let mut missing = path.iter().skip(existing.iter().count());
-    let is_plain = missing.all(|name| name.to_str().is_some_and(is_plain_name));
-    let shown = if is_plain { path.to_owned() } else { existing.join(HIDDEN) };
-    without_passwords(&shown.to_string_lossy()).into()
+    shown_path(&if existing == Some(path) {
+        path.to_owned()
+    } else {
+        existing.unwrap_or(Path::new("")).join(HIDDEN)
+    })
+}
+
+/// The value of any other setting that names a file. If it is the content of a PEM file, only the heading is shown.
+pub fn shown_path(path: &Path) -> PathBuf {
+    without_passwords(path.to_string_lossy().lines().next().unwrap_or_default()).into()
 }
 
 /// The text without the passwords of its URLs. In a URL that was used as a path, `://` has become `:/`.
@@ -40,13 +42,6 @@ pub fn without_value(message: &str) -> String {
         Some((kind, _)) => format!("{}, expected {expected}", kind.trim_end()),
         None => message.to_owned(),
     }
-}
-
-/// Base64 can have slashes between short parts, but it also has capital letters.
-fn is_plain_name(name: &str) -> bool {
-    let is_usual = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-' | b'_' | b'~');
-    let has_extension = EXTENSIONS.iter().any(|extension| name.ends_with(extension));
-    name.bytes().all(is_usual) && (name.len() < SECRET_BYTES_MIN || has_extension)
 }
 
 fn without_password(word: &str) -> Cow<'_, str> {
@@ -68,13 +63,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_missing_file_is_shown_only_if_it_is_plainly_a_path() {
+    fn the_missing_file_of_a_secret_is_not_shown() {
         let directory = tempfile::tempdir().unwrap();
-        for name in ["key", "tenure/peer-secret", "client-certificate.pem"] {
-            let path = directory.path().join(name);
-            assert_eq!(shown_file(&path), path);
-        }
-        for secret in ["a-key-of-16-char", "q3Zx/8Lm2Vb/T0pRs9", "-----BEGIN\nab", "db://a:b@c"] {
+        assert_eq!(shown_file(directory.path()), directory.path());
+        for secret in
+            ["hush", "a-key-of-16-char", "q3Zx/8Lm2Vb/T0pRs9", "-----BEGIN\nab", "db://a:b@c"]
+        {
             assert_eq!(shown_file(&directory.path().join(secret)), directory.path().join(HIDDEN));
             assert_eq!(shown_file(Path::new(secret)), Path::new(HIDDEN));
         }

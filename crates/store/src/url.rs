@@ -6,6 +6,9 @@ use std::fmt;
 
 use crate::redaction::{HIDDEN, without_passwords};
 
+/// A path with one of these may have the end of a password, or options after the wrong separator.
+const MISPLACED: [char; 2] = ['@', '='];
+
 /// Why a database URL is invalid. The message suggests a correction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BadUrl {
@@ -63,6 +66,12 @@ impl StoreUrl {
         self.user.as_deref().filter(|_| is_secret)
     }
 
+    /// Whether a mistake may have put a password into the user or the path, which a database repeats in its errors.
+    pub(crate) fn has_hidden_part(&self) -> bool {
+        let is_in_user = self.user.as_ref().is_some_and(|user| user.contains(':'));
+        is_in_user || !self.hosts.is_empty() && self.path.contains(MISPLACED)
+    }
+
     /// Rejects other options than these.
     pub fn allow_options(&self, known: &'static [&'static str]) -> Result<(), BadUrl> {
         match self.options.keys().find(|option| !known.contains(&option.as_str())) {
@@ -96,7 +105,7 @@ impl fmt::Display for StoreUrl {
         if let Some(user) = &self.user
             && self.token().is_none()
         {
-            write!(f, "{user}@")?;
+            write!(f, "{}@", if user.contains(':') { HIDDEN } else { user })?;
         }
         for (index, (host, port)) in self.hosts.iter().enumerate() {
             let comma = if index > 0 { "," } else { "" };
@@ -105,8 +114,7 @@ impl fmt::Display for StoreUrl {
                 write!(f, ":{port}")?;
             }
         }
-        // A password that contains both `@` and `/` ends in the path.
-        write!(f, "/{}", if self.path.contains('@') { HIDDEN } else { &self.path })
+        write!(f, "/{}", if self.path.contains(MISPLACED) { HIDDEN } else { &self.path })
     }
 }
 

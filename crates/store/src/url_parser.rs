@@ -271,7 +271,12 @@ fn read_options(text: &str) -> Result<Vec<(String, String)>, BadUrl> {
 
 /// After the wrong separator, a password would be a part of the path or of another option, which messages show.
 fn reject_misplaced_password(text: &str) -> Result<(), BadUrl> {
-    if ["&password=", ";password=", "?password="].iter().any(|option| text.contains(option)) {
+    if text
+        .to_ascii_lowercase()
+        .split(['&', ';', '?', ',', ' '])
+        .skip(1)
+        .any(|it| it.starts_with("password="))
+    {
         let why = "must follow a `?` if it is the first option, and otherwise a `&`".into();
         return Err(BadUrl::Part { part: "the option `password`", why });
     }

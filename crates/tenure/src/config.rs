@@ -25,7 +25,7 @@ use std::time::Duration;
 use serde::Deserialize;
 #[cfg(feature = "log")]
 use tenure_log::has_log;
-use tenure_store::redaction::{shown_file, without_value};
+use tenure_store::redaction::{shown_file, shown_path, without_value};
 use tenure_store::{PathResolver, UnclearPath};
 
 /// The URL of a server on this machine with default settings.
@@ -137,8 +137,8 @@ impl fmt::Debug for Settings {
         f.debug_struct("Settings")
             .field("url", &self.url.as_deref().map(crate::internal::url::redacted))
             .field("api_key", &self.api_key)
-            .field("ca", &self.ca.as_deref().map(shown_file))
-            .field("cert", &self.cert.as_deref().map(shown_file))
+            .field("ca", &self.ca.as_deref().map(shown_path))
+            .field("cert", &self.cert.as_deref().map(shown_path))
             .field("key", &self.key.as_deref().map(shown_file))
             .field("connect_timeout", &self.connect_timeout)
             .finish()

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::Args;
 use tenure_bench::{BenchError, Options};
 use tenure_store::PathResolver;
-use tenure_store::redaction::shown_file;
+use tenure_store::redaction::shown_path;
 
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: BenchArgs, global: &Global) -> Result<(), Failure> 
     let settings = connection.settings();
     let disk = arguments.disk.map(|disk| PathResolver::of_process().full(&disk));
     if let Some(disk) = disk.as_ref().filter(|disk| !disk.is_dir()) {
-        let why = format!("--disk: {} is not a directory", shown_file(disk).display());
+        let why = format!("--disk: {} is not a directory", shown_path(disk).display());
         return Err(Failure::new(Exit::Unavailable, why));
     }
     let options = Options {

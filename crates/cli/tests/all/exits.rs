@@ -77,7 +77,7 @@ fn wrong_usage_exits_with_64_and_a_hint() {
         (&["lock", "x", "--on-recall", "NOISE", "--", "true"], "not a signal"),
         (
             &["serve", "--listen", "127.0.0.1:0", "--data", "new", "--api-key-file", "missing"],
-            "/missing: No such file",
+            "/…: No such file or directory (os error 2) (check --api-key-file",
         ),
     ] {
         let done = run(&mut server.tenure(line));

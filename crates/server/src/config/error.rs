@@ -1,9 +1,7 @@
 //! Errors in a configuration.
 
 use std::io;
-use std::path::{Path, PathBuf};
-
-use tenure_store::redaction::shown_file;
+use std::path::PathBuf;
 
 /// Why a configuration cannot be used; exit status 64.
 #[derive(Debug, thiserror::Error)]
@@ -35,10 +33,10 @@ pub enum ConfigError {
 }
 
 impl ConfigError {
-    /// The file of this setting cannot be read.
-    pub(crate) fn unreadable(setting: &str, path: &Path, error: &io::Error) -> Self {
+    /// The file of this setting cannot be read. `path` is the one to show.
+    pub(crate) fn unreadable(setting: &str, path: PathBuf, error: &io::Error) -> Self {
         let error = io::Error::new(error.kind(), format!("{error} (check {setting})"));
-        ConfigError::Unreadable { path: shown_file(path), error }
+        ConfigError::Unreadable { path, error }
     }
 }
 

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use tenure_core::{FormatVersion, limits};
 use tenure_log::Durability;
-use tenure_store::redaction::shown_value;
+use tenure_store::redaction::{shown_path, shown_value};
 use tenure_store::{PathResolver, StoreUrl};
 
 use super::error::{ConfigError, value};
@@ -62,8 +62,9 @@ impl Config {
 }
 
 fn read(path: &Path) -> Result<file::File, ConfigError> {
-    let text = read_text(path)
-        .map_err(|error| ConfigError::unreadable("--config or TENURE_CONFIG", path, &error))?;
+    let text = read_text(path).map_err(|error| {
+        ConfigError::unreadable("--config or TENURE_CONFIG", shown_path(path), &error)
+    })?;
     parse(&text).map_err(|why| ConfigError::Syntax { path: path.to_owned(), why })
 }
 

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use tenure_core::{KeyName, KeyRecord, Role};
-use tenure_store::redaction::without_passwords;
+use tenure_store::redaction::{shown_file, without_passwords};
 
 use super::StartError;
 use crate::config::{ApiKey, Config, ConfigError, KeyConfig, empty_prefix_warning};
@@ -101,7 +101,11 @@ fn key_text(given: &ApiKey) -> Result<String, ConfigError> {
     match given {
         ApiKey::Given(text) => Ok(first_line(text).to_owned()),
         ApiKey::File(path) => read_first_line(path).map_err(|error| {
-            ConfigError::unreadable("--api-key-file or TENURE_API_KEY_FILE", path, &error)
+            ConfigError::unreadable(
+                "--api-key-file or TENURE_API_KEY_FILE",
+                shown_file(path),
+                &error,
+            )
         }),
     }
 }

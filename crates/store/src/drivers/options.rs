@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use crate::redaction::shown_file;
+use crate::redaction::{shown_file, shown_path};
 use crate::url::{BadUrl, StoreUrl};
 
 /// Default time limit of a request.
@@ -86,7 +86,8 @@ pub(super) fn file(
 ) -> Result<Option<Vec<u8>>, BadUrl> {
     let Some(path) = url.option(option) else { return Ok(None) };
     let cannot = |error: io::Error| {
-        let path = shown_file(Path::new(path));
+        let shown = if matches!(option, "ca" | "cert") { shown_path } else { shown_file };
+        let path = shown(Path::new(path));
         let why = format!("names the file `{}`, which cannot be read: {error}", path.display());
         BadUrl::Part { part, why }
     };

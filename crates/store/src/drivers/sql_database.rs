@@ -52,7 +52,7 @@ impl SqlDatabase {
                     return Err(BadUrl::Part { part: "the scheme", why }.into());
                 }
             };
-            let executor = executor.map_err(OpenError::with_certificate_advice)?;
+            let executor = executor.map_err(|error| error.with_advice(url))?;
             Ok(SqlDatabase { dialect, executor })
         })
     }

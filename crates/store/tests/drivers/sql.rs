@@ -197,6 +197,14 @@ pub(crate) async fn check_wrong_password<D: Database>(server: &D) {
     let Err(error) = tenure_store::open(&url).await else { panic!("let in") };
     assert!(matches!(error, OpenError::Credentials { .. }), "{error}");
     assert!(!error.to_string().contains("wrong@"), "{error}");
+    let login = server.login();
+    for (login, path) in
+        [(&*login, "app;Pwd=hush"), (&*login, "app%20pass=hush"), ("me%3Ahush", "app")]
+    {
+        let url = format!("{}://{login}@127.0.0.1:{port}/{path}", D::DRIVER).parse().unwrap();
+        let Err(error) = tenure_store::open(&url).await else { panic!("let in") };
+        assert!(!error.to_string().contains("hush"), "{error}");
+    }
 }
 
 pub(crate) async fn check_missing_database<D: Database>(server: &D) {

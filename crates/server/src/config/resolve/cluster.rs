@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;
 
-use tenure_store::redaction::shown_value;
+use tenure_store::redaction::{shown_file, shown_value};
 
 use crate::config::error::{ConfigError, value};
 use crate::config::{ApiKey, ClusterConfig, Overrides, PeerSecret, file};
@@ -134,7 +134,7 @@ fn secret(setting: &'static str, source: Option<ApiKey>) -> Result<PeerSecret, C
     let text = match source {
         Some(ApiKey::Given(text)) => text,
         Some(ApiKey::File(path)) => read_first_line(&path)
-            .map_err(|error| ConfigError::unreadable(setting, &path, &error))?,
+            .map_err(|error| ConfigError::unreadable(setting, shown_file(&path), &error))?,
         None => {
             return Err(value(
                 setting,

@@ -100,7 +100,10 @@ fn the_sample_of_all_versions_is_accepted_without_a_cluster() {
     assert_eq!(config.settings.drain, Duration::from_secs(30));
     // A request for three nodes must not start one: nothing is left out because a file is missing.
     let complaint = complaint(&format!("{SAMPLE}{CLUSTER}"));
-    assert!(complaint.contains("cannot read /etc/tenure/peer-secret"), "{complaint}");
+    assert!(
+        complaint.contains("cannot read /etc/") && complaint.contains("peer_secret_file"),
+        "{complaint}"
+    );
 }
 
 fn placed(flags: Overrides, file: &str) -> Result<Config, String> {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, ClientBuilder, Identity, Proxy};
-use tenure_store::redaction::shown_file;
+use tenure_store::redaction::{shown_file, shown_path};
 
 use crate::config::{ApiKey, ConfigError, FoundSettings, Way, header_fault};
 
@@ -167,8 +167,9 @@ fn identity(certificate: &File, key: &File) -> Result<Identity, String> {
 }
 
 fn read(path: PathBuf, setting: &'static str) -> Result<File, String> {
+    let shown = if setting == KEY { shown_file } else { shown_path };
     let unreadable =
-        |error| format!("cannot read {}: {error} (check {setting})", shown_file(&path).display());
+        |error| format!("cannot read {}: {error} (check {setting})", shown(&path).display());
     let text = std::fs::read(&path).map_err(unreadable)?;
     let text = text.strip_prefix(BYTE_ORDER_MARK).map(<[u8]>::to_vec).unwrap_or(text);
     Ok(File { path, text, setting })
