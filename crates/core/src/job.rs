@@ -6,6 +6,7 @@ pub(crate) mod rule;
 mod scheduler;
 mod waiting;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -194,6 +195,18 @@ pub enum JobState {
 }
 
 impl Job {
+    /// The job as readers see it: a changed interval counts from the last scheduled run. No rule may use this.
+    pub fn with_declared_interval(&self) -> Cow<'_, Self> {
+        let mut job = Cow::Borrowed(self);
+        if let (Schedule::Every(every), Some(last)) =
+            (&self.declared.schedule, self.progress.used[0])
+            && self.progress.done.length().as_millis() != every.as_millis()
+        {
+            job.to_mut().progress.done = Period::of_interval(last.date, *every);
+        }
+        job
+    }
+
     /// Its state at a date.
     pub fn state(&self, now: WallTime) -> JobState {
         match &self.active {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::rule::Attempt;
-use super::{Job, Period, RunKind, Start};
+use super::{Job, Period, RunKind, Schedule, Start};
 use crate::time::{Time, WallTime};
 
 /// For this long after a failure, only other machines retry.
@@ -35,12 +35,13 @@ impl Job {
     /// The rules allow a start after 90 % of the interval, but a scheduler waits for all of it.
     fn next_start_of_interval(&self, start: &Start, date: WallTime) -> Option<WallTime> {
         let Some(last) = self.progress.used[0] else { return Some(date) };
-        let period = last.period;
+        let Schedule::Every(every) = start.schedule else { return None };
+        let period = Period::of_interval(last.date, every);
         // Without machine time, only the date ends a period.
         let due = match self.kind_of(&Attempt::new(start, date, Time::ZERO)?) {
             Some(_) if self.is_rerun_allowed() => Some(date),
-            // The clock was set back, or another schedule has run.
-            Some(RunKind::Scheduled) => (date < period.ends).then_some(date),
+            // The clock was set back.
+            Some(RunKind::Scheduled) => (date < period.begins).then_some(date),
             Some(RunKind::Retry) => self.retry_date(start, &period),
             Some(RunKind::Rerun) | None => None,
         };

@@ -11,6 +11,7 @@ use tenure_core::{LockName, Note, RequestKey, WallTime, limits};
 use super::calendar::Calendar;
 use super::continuation::Continuation;
 use super::messages;
+use super::new_interval::are_twins;
 use super::view::{kind_name, skip_name};
 use crate::{Error, duration_within};
 
@@ -89,7 +90,11 @@ pub(crate) fn response(
             response.kind = Some(kind_name(run.kind));
             response.scheduled_at = run.scheduled_at.map(Timestamp);
         }
-        Err(skipped) => {
+        Err(mut skipped) => {
+            // The rules report the end of the last run's period, which may be that of an earlier schedule.
+            if let (Schedule::Every(every), Some(ran_ago)) = (&start.schedule, skipped.ran_ago) {
+                skipped.due_in = skipped.due_in.min(due_after(*every).saturating_sub(ran_ago));
+            }
             response.reason = Some(skip_name(skipped.reason));
             response.message = Some(messages::skip_text(name, &skipped));
             response.failed = skipped.failure.map(|_| true);
@@ -118,7 +123,8 @@ fn warning(
     if is_waiting && !is_first {
         return None;
     }
-    let of_rules = answer.warning.as_ref().map(|warning| {
+    let is_twin = |it: &Warning| matches!(it, Warning::OtherSchedule(other) if are_twins(&other.schedule, &start.schedule));
+    let of_rules = answer.warning.as_ref().filter(|it| !is_twin(it)).map(|warning| {
         let text = messages::warning_text(name, &start.schedule, warning);
         let is_skipped =
             matches!(warning, Warning::OtherSchedule(_)) && skipped.is_some() && !is_waiting;

@@ -100,6 +100,16 @@ fn pass_a_bad_night(mut site: Site) {
 }
 
 #[test]
+fn job_that_is_changed_to_an_interval_runs_at_once() {
+    for server in [Server::start(), Server::start_over("memory:")] {
+        server.stdout_of(&["once", "report", "--schedule", "@yearly", "--", "true"]);
+        let mut machine = start(&server, &["--every", "1s"], "echo ran");
+        assert_eq!([(); 4].map(|()| machine.line()), ["ran"; 4]);
+        assert_eq!(job(&server)["conflict"], serde_json::Value::Null);
+    }
+}
+
+#[test]
 fn interval_runs_at_once_is_retried_and_rerun_and_then_waits_for_all_of_it() {
     let mut site = Site::new(vec![Server::start()]);
     let server = &site.servers[0];

@@ -223,8 +223,8 @@ fn default_ttl_of_once_is_within_the_limit_of_its_key() {
 }
 
 #[test]
-fn once_reports_a_longer_earlier_period() {
-    let server = Server::start();
+fn once_reports_a_longer_earlier_period_in_an_old_format() {
+    let server = Server::start_over_with("memory:", &["--format-version", "8"]);
     server.stdout_of(&["once", "t", "--every", "31d", "--", "true"]);
     let done = run(&mut server.tenure(["once", "t", "--every", "0.01", "--", "echo", "ran"]));
     assert_eq!((done.code, done.stdout.as_str()), (0, ""));

@@ -358,6 +358,49 @@ fn changed_schedule_warns_once_and_loses_no_night() {
 }
 
 #[test]
+fn new_interval_counts_from_the_last_run() {
+    for old in [cron("@daily"), every(DAY)] {
+        for mut server in servers() {
+            let mut waiting = WaitForJobRequest::default();
+            waiting.every = seconds(HOUR);
+            server.run(&old);
+            server.pass(10 * MINUTE);
+            let early = server.run(&every(HOUR));
+            assert_eq!((early.started, early.due_in), (false, seconds(44 * MINUTE)));
+            assert_eq!(server.view().due_at.0, WallTime(NEW_YEAR + HOUR));
+            assert_eq!(server.poll(&mut waiting).due_at, WallTime(NEW_YEAR + HOUR));
+            server.pass(90 * MINUTE);
+            assert_eq!(server.view().state, JobStateName::Overdue);
+            for hour in 0..30 {
+                let due = server.run(&every(HOUR));
+                assert_eq!((due.started, due.warning), (true, None), "{hour}");
+                server.pass(50 * MINUTE);
+                assert!(!server.run(&every(HOUR)).started, "{hour}");
+                assert_eq!((server.view().state, server.view().conflict), (JobStateName::Ok, None));
+                server.pass(10 * MINUTE);
+            }
+        }
+    }
+}
+
+#[test]
+fn machines_that_disagree_about_an_interval_run_no_more_than_both_schedules() {
+    for (old, old_runs) in [(cron("0 */6 * * *"), 8), (every(6 * HOUR), 9)] {
+        for mut server in servers() {
+            let mut runs = 0;
+            for _ in 0..48 * 6 {
+                for request in [&old, &every(HOUR), &every(HOUR)] {
+                    runs += usize::from(server.run(request).started);
+                }
+                server.pass(10 * MINUTE);
+            }
+            assert!((48..=48 + old_runs).contains(&runs), "{runs}");
+            assert!(server.view().conflict.is_some());
+        }
+    }
+}
+
+#[test]
 fn machines_that_disagree_are_warned_and_run_at_the_times_of_both() {
     for mut server in servers() {
         for day in 0..4 {

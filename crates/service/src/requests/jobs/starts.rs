@@ -6,14 +6,14 @@ use futures::future::BoxFuture;
 use tenure_api::{Code, JobStart, Seconds, StartJobRequest};
 use tenure_core::job::{Start, StartAnswer};
 use tenure_core::{
-    Acquire, Answer, Claim, Command, LeaseRecord, Life, LockName, RequestId, RequestKey,
-    RequestName, Want, marks,
+    Acquire, Answer, Claim, Command, FormatVersion, LeaseRecord, Life, LockName, RequestId,
+    RequestKey, RequestName, Want, marks,
 };
 
 use super::{check_name, ttl_max};
 use crate::host::CountedEvent;
 use crate::jobs::continuation::Continuation;
-use crate::jobs::start;
+use crate::jobs::{new_interval, start};
 use crate::requests::fields::{HOLD_MAX, at_most};
 use crate::requests::queue::{AcquireOutcome, Hold};
 use crate::service::unexpected;
@@ -116,16 +116,26 @@ impl StartCall<'_> {
 
     async fn decide(&self) -> Result<(Start, StartAnswer), Error> {
         let start = self.read_start()?;
-        let acquire = Box::new(Acquire { start: Some(Box::new(start.clone())), ..self.acquire()? });
         let _reserved = self.service.admit_job(&self.name).await?;
-        let answer = match self.service.submit(self.identity, Command::Acquire(acquire)).await? {
-            Answer::Start(answer) => *answer,
-            other => return Err(unexpected(&other)),
-        };
+        let mut answer = self.submit(&start).await?;
+        if let Some(twin) = new_interval::twin_declaration(&start, &answer)
+            && self.service.format_version() >= FormatVersion::SCHEDULERS
+        {
+            self.service.change_job(self.identity, self.name.clone(), twin).await?;
+            answer = self.submit(&start).await?;
+        }
         if let Ok((granted, _)) = &answer.result {
             self.service.host.count(CountedEvent::Granted(granted));
         }
         Ok((start, answer))
+    }
+
+    async fn submit(&self, start: &Start) -> Result<StartAnswer, Error> {
+        let acquire = Box::new(Acquire { start: Some(Box::new(start.clone())), ..self.acquire()? });
+        match self.service.submit(self.identity, Command::Acquire(acquire)).await? {
+            Answer::Start(answer) => Ok(*answer),
+            other => Err(unexpected(&other)),
+        }
     }
 
     /// Returns when the place is granted, or after `hold`.
