@@ -83,20 +83,24 @@ async function readWaited(prefix) {
   const { items } = await readPage("v1/locks", "locks", { prefix, state: "waited", sort: "waiters", limit: PAGE_MAX });
   const locks = items.filter((lock) => waiterCount(lock) > 0);
   locks.sort((a, b) => (b.longest_wait ?? 0) - (a.longest_wait ?? 0));
-  return { locks, isCutOff: items.length >= PAGE_MAX };
+  const standbys = items.reduce((sum, lock) => sum + (lock.standby ?? 0), 0);
+  return { locks, standbys, isCutOff: items.length >= PAGE_MAX };
 }
 
 /** @typedef {Awaited<ReturnType<typeof readWaited>>} Waited */
 
 /** @param {Stats | undefined} stats @param {Waited} waited */
-function totals(stats, { locks, isCutOff }) {
+function totals(stats, { locks, standbys, isCutOff }) {
   const count = (/** @type {number} */ number) => `${isCutOff ? "at least " : ""}${formatNumber(number)}`;
   const longest = (isCutOff && stats?.oldest_wait) || locks[0]?.longest_wait;
   const tone = locks.length > 0 ? "warning" : "plain";
+  const inQueues = locks.reduce((sum, lock) => sum + waiterCount(lock), 0);
+  // A job that waits for a pool is in several queues. The server counts it once, but also counts standbys.
+  const waiters = stats ? Math.min(inQueues, Math.max(stats.waiters - standbys, 0)) : inQueues;
   return definitions("figures", [
     stats !== undefined && ["Held locks", formatNumber(stats.locks.held)],
     ["Locks with waiters", count(locks.length), tone],
-    ["Waiters", count(locks.reduce((sum, lock) => sum + waiterCount(lock), 0)), tone],
+    ["Waiters", count(waiters), tone],
     ["Longest wait", longest === undefined ? "–" : formatDuration(longest), tone],
   ]);
 }

@@ -24,6 +24,16 @@ test("standbys of an election are no waiters, but other clients in its queue are
   await expectAll(rows(page, "Locks"), /^cron\/ folder 4 locks, 4 held 1 waiting$/);
 });
 
+test("a job that waits for a pool is one waiter", async (t) => {
+  const server = await startServer(t, "--durability", "memory");
+  for (const [index, name] of ["a", "b", "c"].entries()) {
+    await server.acquire(name);
+    await server.enqueue(name, { owner: `pool-0123456789ab-${index}` });
+  }
+  const page = await openDashboard(t, server.url);
+  await expectAll(tiles(page), /^3$/, /^3$/, /^1$/, /./);
+});
+
 test("in format 5, jobs show how their runs ended, and an operator allows one to run again", async (t) => {
   const server = await startServer(t, "--durability", "memory", "--format-version", "5");
   await runJob(server, "backup", "failed, exit status 3: ");
