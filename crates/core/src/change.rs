@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::answer::{Answer, Granted, Refusal, SessionEnd};
 use crate::attributes::Attributes;
 use crate::claim::Claim;
+use crate::earlier::marks;
 use crate::id::{Revision, SessionId, TicketId, Token};
 use crate::limits;
 use crate::pool::PoolRequest;
@@ -274,6 +275,13 @@ impl LockChange {
     /// Whether it is the change of a request for a pool. Such a client can be granted several members, and keeps only one.
     pub fn is_of_pool(&self) -> bool {
         self.owner.as_ref().and_then(PoolRequest::of).is_some()
+    }
+
+    /// Whether it begins or ends an [interim](marks::is_interim) grant. A grant for a pool can also be final.
+    pub fn is_interim(&self) -> bool {
+        let begins = self.action == Action::Granted && !self.is_of_pool();
+        (begins || self.action == Action::HandedOver)
+            && self.owner.as_ref().is_some_and(marks::is_interim)
     }
 
     /// See [`Attributes::is_standby`].

@@ -166,7 +166,7 @@ impl Service {
         activity: &mut ActivityCounter,
     ) {
         let count = |change: LockChange| {
-            if !selection.has(&change) {
+            if !selection.has(&change) || change.is_interim() {
                 return;
             }
             if let (Action::Granted, Some(at)) = (change.action, change.at) {

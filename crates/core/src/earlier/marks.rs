@@ -12,6 +12,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
 
 use crate::attributes::{Attributes, RedisKey};
 use crate::limits;
+use crate::pool::PoolRequest;
 use crate::purpose::{Purpose, RunEnd};
 use crate::text::{Note, Owner};
 
@@ -20,6 +21,8 @@ use crate::text::{Note, Owner};
 pub const CANDIDATE: &str = "candidate";
 /// The first word of the owner of a run of a scheduled job, as in `once-7f3a`.
 pub const JOB: &str = "once";
+/// The first word of the owner of an *interim* grant, which its client hands over to itself at once.
+pub const INTERIM: &str = "interim";
 /// The TTL of a Redis key that has none. Clients can ask for a day less.
 pub const NO_TTL: Duration = limits::TTL_MAX;
 /// The longest Redis value. `%`, control characters and bytes that are not ASCII count three times.
@@ -50,6 +53,13 @@ impl Note {
     pub fn stopped(&self, why: &str) -> Self {
         Note::cleaned(&format!("{STOPPED}{why}: {self}"))
     }
+}
+
+/// Whether a grant of this owner that was handed over has only been [interim](INTERIM). Views leave it out, because the
+/// next grant includes its wait and its time.
+pub fn is_interim(owner: &Owner) -> bool {
+    owner.as_str().split_once('-').is_some_and(|(label, _)| label == INTERIM)
+        || PoolRequest::of(owner).is_some()
 }
 
 /// Whether a value is within [`REDIS_VALUE_BYTES_MAX`].

@@ -27,8 +27,8 @@ impl Machine {
         let Some(lock) = self.state.locks.get(name) else { return view };
         view.holders = self.holder_views(name, lock);
         view.queue = self.waiter_views(name, lock);
-        view.history = lock.history().rev().map(|past| self.history_entry(past)).collect();
-        for (entry, past) in view.history.iter_mut().zip(lock.history().rev()) {
+        view.history = lock.shown_history().rev().map(|past| self.history_entry(past)).collect();
+        for (entry, past) in view.history.iter_mut().zip(lock.shown_history().rev()) {
             if let Some(run) =
                 runs::run_extended_by(lock, past, &self.extensions.history_attributes)
             {

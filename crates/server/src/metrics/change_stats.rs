@@ -67,7 +67,7 @@ pub(super) fn record(meters: &Meters, pending: &HandOvers, changes: &[Change], n
     for change in changes {
         let Change::Lock(change) = change else { continue };
         meters.changes.inc();
-        if let Some(reason) = end_label(change.action) {
+        if let Some(reason) = end_label(change.action).filter(|_| !change.is_interim()) {
             meters.ended.get_or_create(&[("reason", reason)]).inc();
             if let Some(claim) = &change.claim {
                 let held = Duration::from_micros(change.micros);

@@ -34,7 +34,7 @@ impl Rates {
     pub(super) fn changed(&self, changes: &[Change], now: Instant) {
         let mut window = self.0.lock();
         let counts = window.at(now);
-        for change in changes {
+        for change in tenure_service::without_takeovers(changes) {
             let Change::Lock(change) = change else { continue };
             match change.action {
                 Action::Granted => counts.grants += 1,

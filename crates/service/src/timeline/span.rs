@@ -52,9 +52,11 @@ pub(super) fn bare(kind: SpanKind, start: WallTime, end: Option<WallTime>) -> Sp
 /// The grant or wait that a change ends.
 pub(super) fn ended_by(change: LockChange) -> Option<Span> {
     let is_given_up = change.is_given_up();
+    let is_interim = change.is_interim();
     let LockChange { action, token, owner, session, note, under, by, reason, micros, at, .. } =
         change;
     let kind = match action {
+        _ if is_interim => return None,
         Action::Granted if micros > 0 => SpanKind::Wait,
         // An upgrade that is given up has a token, and the length of its grant.
         Action::Left if token.is_none() && is_given_up => SpanKind::Wait,

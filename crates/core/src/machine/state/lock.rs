@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::answer::Ended;
 use crate::claim::Claim;
+use crate::earlier::marks;
 use crate::id::{Permits, TicketId, Token};
 use crate::limits;
 use crate::text::{KeyName, Note, Owner, Reason};
@@ -341,12 +342,15 @@ impl Lock {
         };
     }
 
+    /// The history without [interim](marks::is_interim) grants.
+    pub(crate) fn shown_history(&self) -> impl DoubleEndedIterator<Item = &PastGrant> {
+        self.history().filter(|it| it.ended != Ended::HandedOver || !marks::is_interim(&it.owner))
+    }
+
     /// Average time for which past holders held the lock; `None` without history.
     pub(crate) fn average_hold(&self) -> Option<Duration> {
-        let (count, sum) = self
-            .history()
-            .fold((0u32, Duration::ZERO), |(count, sum), past| (count + 1, sum + past.held));
-        (count > 0).then(|| sum / count.max(1))
+        let sum: Duration = self.shown_history().map(|past| past.held).sum();
+        sum.checked_div(self.shown_history().count() as u32)
     }
 }
 

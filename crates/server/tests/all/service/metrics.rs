@@ -124,6 +124,20 @@ async fn the_hold_time_is_counted_at_every_end_of_a_grant() {
 }
 
 #[tokio::test]
+async fn an_interim_grant_is_not_counted() {
+    let server = Server::disk().await;
+    let interim = server.post("/v1/locks/a/acquire", json!({"owner": "interim-1"})).await.body;
+    let grant = server.post("/v1/locks/a/hand_over", json!({"lease": interim["lease"]})).await.body;
+    server.post("/v1/locks/a/release", json!({"lease": grant["lease"]})).await;
+    let of = async |name| value(&metrics(&server).await, name);
+    eventually("the release is counted", || async {
+        of("tenure_grants_ended_total{reason=\"released\"}").await == 1.0
+    })
+    .await;
+    assert_eq!(of("tenure_hold_seconds_count{mode=\"exclusive\"}").await, 1.0);
+}
+
+#[tokio::test]
 async fn a_single_node_has_one_election_and_no_lag() {
     let server = Server::disk().await;
     server.post("/v1/locks/a/acquire", json!({})).await;
