@@ -75,10 +75,10 @@ pub use job::{
 };
 pub use lock::{
     AcquireRequest, BreakAnswer, BreakRequest, CheckAnswer, CheckRequest, ConvertRequest,
-    EndedName, Grant, GrantedName, HandOverRequest, HistoryView, Holder, KindName, LockHolder,
-    LockState, LockView, Locks, LocksQuery, LostName, Many, ManyResult, Mode, RecallAnswer,
-    RecallRequest, RecallView, ReleaseRequest, ReleaseWithDelayRequest, Released, RenewRequest,
-    Renewed, ResizeAnswer, ResizeRequest, SortName, StateFilter, Waiter, Wanted,
+    EndedName, FindRequest, Grant, GrantedName, HandOverRequest, HistoryView, Holder, KindName,
+    LockHolder, LockState, LockView, Locks, LocksQuery, LostName, Many, ManyResult, Mode,
+    RecallAnswer, RecallRequest, RecallView, ReleaseRequest, ReleaseWithDelayRequest, Released,
+    RenewRequest, Renewed, ResizeAnswer, ResizeRequest, SortName, StateFilter, Waiter, Wanted,
 };
 pub use lock_details::LockDetails;
 pub use message::{MessageEvent, MessageKind, MessagesQuery, Published, RecoveredEvent};

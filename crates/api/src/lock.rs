@@ -15,8 +15,9 @@ use crate::wire;
 mod request;
 
 pub use request::{
-    AcquireRequest, BreakRequest, CheckRequest, ConvertRequest, HandOverRequest, LocksQuery,
-    RecallRequest, ReleaseRequest, ReleaseWithDelayRequest, RenewRequest, ResizeRequest, Wanted,
+    AcquireRequest, BreakRequest, CheckRequest, ConvertRequest, FindRequest, HandOverRequest,
+    LocksQuery, RecallRequest, ReleaseRequest, ReleaseWithDelayRequest, RenewRequest,
+    ResizeRequest, Wanted,
 };
 
 /// How a plain lock is held.

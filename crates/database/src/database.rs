@@ -10,11 +10,11 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    Agreement, Command, FormatVersion, FoundLock, GrantView, Holder, HolderWait, KeyName,
-    KeyRecord, LockName, LockView, Occupancy, Page, ReachedLimit, Receipt, RowName, RowView,
-    RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle, SessionId,
-    SessionReceiver, SessionView, Statement, Stats, SubmitError, TableName, TableView, TablesView,
-    Token, Usage, WallTime,
+    Agreement, Answer, Command, FormatVersion, FoundLock, GrantView, Holder, HolderWait, KeyName,
+    KeyRecord, LockName, LockView, Occupancy, Page, ReachedLimit, Receipt, RequestId, RowName,
+    RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter, SessionHandle,
+    SessionId, SessionReceiver, SessionView, Statement, Stats, SubmitError, TableName, TableView,
+    TablesView, Token, Usage, WallTime,
 };
 use tenure_store::{Cursor, Store, Topic};
 use tokio::sync::watch;
@@ -290,6 +290,20 @@ impl Database {
         token: Token,
     ) -> BoxFuture<'a, Result<(bool, Option<Token>), SubmitError>> {
         Box::pin(self.coordinator.locks.check(name, token, self.key.clone()))
+    }
+
+    /// See [`Machine::find`](tenure_core::Machine::find).
+    pub fn find<'a>(
+        &'a self,
+        by: &'a KeyName,
+        name: &'a LockName,
+        id: &'a RequestId,
+    ) -> BoxFuture<'a, Result<Answer, SubmitError>> {
+        let read = self
+            .coordinator
+            .locks
+            .current_machine(name, Flow { key: self.key.clone(), ..Flow::HOLDER_READ });
+        Box::pin(async move { Ok(read.await?.unwrap_or_default().find(by, name, id)) })
     }
 
     /// The numbers and locks of a session's requests, as far as they were observed.

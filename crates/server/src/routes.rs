@@ -80,6 +80,7 @@ routes! {
     "/v1/renew" { POST locks::renew_many as Essential }
     "/v1/locks/{name}/convert" { POST locks::convert }
     "/v1/locks/{name}/check" { POST locks::check as Inspection }
+    "/v1/locks/{name}/find" { POST locks::find as Essential }
     "/v1/locks/{name}/release_with_delay" { POST locks::release_with_delay as Essential }
     "/v1/locks/{name}/hand_over" { POST locks::hand_over as Essential }
     "/v1/locks/{name}/recall" { POST operator::recall as Essential }

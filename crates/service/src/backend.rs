@@ -14,9 +14,9 @@ use futures::future::BoxFuture;
 use tenure_api::Timestamp;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    Agreement, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
+    Agreement, Answer, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
     HolderWait, KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit,
-    Recall, Receipt, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
+    Recall, Receipt, RequestId, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
     SessionFilter, SessionHandle, SessionId, SessionReceiver, SessionView, Statement, Stats,
     SubmitError, TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
 };
@@ -100,6 +100,14 @@ pub trait Backend: Any + Debug + Send + Sync {
         name: &'a LockName,
         token: Token,
     ) -> BackendFuture<'a, (bool, Option<Token>)>;
+
+    /// See [`Machine::find`].
+    fn find<'a>(
+        &'a self,
+        by: &'a KeyName,
+        name: &'a LockName,
+        id: &'a RequestId,
+    ) -> BackendFuture<'a, Answer>;
 
     /// The numbers and locks of a session's requests, as far as this process knows them.
     fn numbered_requests(&self, id: SessionId) -> Result<Vec<(u64, LockName)>, SubmitError>;

@@ -174,6 +174,16 @@ pub struct CheckRequest {
     pub token: Token,
 }
 
+/// `POST …/find`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct FindRequest {
+    /// The ID of an acquire or hand-over that this API key has sent for this one lock, without a session.
+    #[serde(with = "wire::text")]
+    #[schema(value_type = String, min_length = 8, max_length = 128)]
+    pub request_id: RequestId,
+}
+
 /// `POST …/hand_over`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

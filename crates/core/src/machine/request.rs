@@ -24,6 +24,18 @@ struct RequestLookup<'a> {
 }
 
 impl Machine {
+    /// The grant that an acquire or a hand-over has made, if it was for this one lock and without a session.
+    pub fn find(&self, by: &KeyName, name: &LockName, text: &RequestId) -> Answer {
+        let key = request_key(by, None, [name].into_iter(), text);
+        Answer::Refused(Box::new(match self.state.requests.get(&key).map(|seen| seen.state) {
+            Some(RequestState::Ticket(id)) if self.ticket(id).is_granted() => {
+                return Answer::Granted(Box::new(self.granted(id)));
+            }
+            Some(RequestState::Ended(ended, token)) => self.finished(ended, token, [name]),
+            _ => Refusal::Lost(self.lost(&[0; 32])),
+        }))
+    }
+
     /// Looks up the request id. Returns the answer to a retry, or the identity of a new request.
     pub(super) fn find_request(
         &mut self,

@@ -71,7 +71,7 @@ impl Locks {
     }
 
     /// Like [`Self::read_machine`], but never stale: for answers that clients act on.
-    pub(super) async fn current_machine(
+    pub(crate) async fn current_machine(
         self: &Arc<Self>,
         name: &LockName,
         flow: Flow,

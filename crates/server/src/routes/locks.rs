@@ -2,9 +2,9 @@
 
 use axum::response::Response;
 use tenure_api::{
-    AcquireRequest, BadReason, CheckAnswer, CheckRequest, ConvertRequest, Grant, GrantRenewal,
-    HandOverRequest, LockView, Locks, LocksQuery, Problem, ReleaseRequest, ReleaseWithDelayRequest,
-    Released, RenewRequest,
+    AcquireRequest, BadReason, CheckAnswer, CheckRequest, ConvertRequest, FindRequest, Grant,
+    GrantRenewal, HandOverRequest, LockView, Locks, LocksQuery, Problem, ReleaseRequest,
+    ReleaseWithDelayRequest, Released, RenewRequest,
 };
 use tenure_core::Role;
 
@@ -147,6 +147,17 @@ pub(super) async fn check(mut call: Call) -> Result<Response, Error> {
     let (_, name) = call.lock(Role::Read)?;
     let request: CheckRequest = call.read().await?;
     call.ok(&call.service().check(&name, request).await?)
+}
+
+/// The grant of a request, with its lease.
+#[utoipa::path(
+    post, path = "/v1/locks/{name}/find", tag = "locks", params(("name" = String, Path, description = "The lock")),
+    request_body = FindRequest, responses((status = 200, body = Grant), (status = "default", body = Problem))
+)]
+pub(super) async fn find(mut call: Call) -> Result<Response, Error> {
+    let (caller, name) = call.lock(Role::Lock)?;
+    let request: FindRequest = call.read().await?;
+    call.ok(&call.service().find(&caller, name, request).await?)
 }
 
 /// Releases a grant, and keeps its lock unavailable for some time.

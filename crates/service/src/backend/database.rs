@@ -8,11 +8,11 @@ use futures::TryFutureExt;
 use futures::future::{BoxFuture, join_all};
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    Agreement, Change, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
-    HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, ReachedLimit, Receipt,
-    RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd, SessionFilter,
-    SessionHandle, SessionId, SessionReceiver, SessionView, Sort, Statement, Stats, SubmitError,
-    TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
+    Agreement, Answer, Change, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry,
+    Holder, HolderWait, KeyName, KeyRecord, LockName, LockView, Occupancy, Page, ReachedLimit,
+    Receipt, RequestId, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
+    SessionFilter, SessionHandle, SessionId, SessionReceiver, SessionView, Sort, Statement, Stats,
+    SubmitError, TableName, TableView, TablesView, Token, Unready, Usage, WallTime,
 };
 use tenure_database::Database;
 
@@ -94,6 +94,15 @@ impl Backend for Database {
         token: Token,
     ) -> BackendFuture<'a, (bool, Option<Token>)> {
         self.check(name, token)
+    }
+
+    fn find<'a>(
+        &'a self,
+        by: &'a KeyName,
+        name: &'a LockName,
+        id: &'a RequestId,
+    ) -> BackendFuture<'a, Answer> {
+        self.find(by, name, id)
     }
 
     fn numbered_requests(&self, id: SessionId) -> Result<Vec<(u64, LockName)>, SubmitError> {

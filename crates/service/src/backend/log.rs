@@ -8,9 +8,9 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    Agreement, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
+    Agreement, Answer, Command, FormatVersion, FoundLock, GrantView, Granted, HistoryEntry, Holder,
     HolderWait, KeyName, KeyRecord, LockName, LockView, Machine, Occupancy, Page, ReachedLimit,
-    Recall, Receipt, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
+    Recall, Receipt, RequestId, RowName, RowView, RowsPage, RowsView, ScanPart, Search, SessionEnd,
     SessionFilter, SessionHandle, SessionId, SessionReceiver, SessionView, Statement, Stats,
     SubmitError, TableName, TableView, TablesView, Time, Token, Unready, Usage, WallTime,
 };
@@ -91,6 +91,15 @@ impl Backend for Log {
         token: Token,
     ) -> BackendFuture<'a, (bool, Option<Token>)> {
         Box::pin(self.read(move |machine| machine.check(name, token)))
+    }
+
+    fn find<'a>(
+        &'a self,
+        by: &'a KeyName,
+        name: &'a LockName,
+        id: &'a RequestId,
+    ) -> BackendFuture<'a, Answer> {
+        Box::pin(self.read(|machine| machine.find(by, name, id)))
     }
 
     fn numbered_requests(&self, id: SessionId) -> Result<Vec<(u64, LockName)>, SubmitError> {

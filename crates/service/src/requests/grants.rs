@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::{
-    BadReason, CheckAnswer, CheckRequest, Code, ConvertRequest, Grant, GrantRenewal,
+    BadReason, CheckAnswer, CheckRequest, Code, ConvertRequest, FindRequest, Grant, GrantRenewal,
     HandOverRequest, LostName, Many, ManyResult, Mode, ReleaseRequest, ReleaseWithDelayRequest,
     Released, RenewRequest, Renewed,
 };
@@ -378,6 +378,22 @@ impl Service {
             match answer {
                 Answer::Granted(granted) => Ok(Grant::of_one(*granted, Duration::ZERO)),
                 Answer::Refused(refusal) => Err(with_id(Error::refusal(*refusal, identity))),
+                other => Err(unexpected(&other)),
+            }
+        })
+    }
+
+    /// The grant of a request, with its lease. Changes nothing.
+    pub fn find<'a>(
+        &'a self,
+        identity: &'a Identity,
+        lock: LockName,
+        request: FindRequest,
+    ) -> BoxFuture<'a, Result<Grant, Error>> {
+        Box::pin(async move {
+            match self.backend.find(&identity.name, &lock, &request.request_id).await? {
+                Answer::Granted(granted) => Ok(Grant::of_one(*granted, Duration::ZERO)),
+                Answer::Refused(refusal) => Err(Error::refusal(*refusal, identity)),
                 other => Err(unexpected(&other)),
             }
         })

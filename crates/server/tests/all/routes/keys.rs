@@ -46,6 +46,7 @@ async fn a_role_includes_the_routes_of_lower_roles() {
         ("/v1/locks/a/renew", json!({"lease": "x".repeat(32)})),
         ("/v1/locks/a/release", json!({"lease": "x".repeat(32)})),
         ("/v1/locks/a/convert", json!({"lease": "x".repeat(32), "mode": "shared"})),
+        ("/v1/locks/a/find", json!({"request_id": "pipeline-7"})),
         ("/v1/locks/a/release_with_delay", json!({"lease": "x".repeat(32), "delay": 1})),
         ("/v1/locks/a/hand_over", json!({"lease": "x".repeat(32)})),
         ("/v1/acquire", json!({"name": "b"})),

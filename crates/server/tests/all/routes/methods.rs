@@ -28,6 +28,7 @@ const ROUTES: &[(&str, &str, &str)] = &[
     ("/v1/locks/{name}/release", "/v1/locks/a/release", "POST, OPTIONS"),
     ("/v1/locks/{name}/convert", "/v1/locks/a/convert", "POST, OPTIONS"),
     ("/v1/locks/{name}/check", "/v1/locks/a/check", "POST, OPTIONS"),
+    ("/v1/locks/{name}/find", "/v1/locks/a/find", "POST, OPTIONS"),
     ("/v1/locks/{name}/release_with_delay", "/v1/locks/a/release_with_delay", "POST, OPTIONS"),
     ("/v1/locks/{name}/hand_over", "/v1/locks/a/hand_over", "POST, OPTIONS"),
     ("/v1/locks/{name}/recall", "/v1/locks/a/recall", "POST, OPTIONS"),
