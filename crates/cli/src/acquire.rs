@@ -1,7 +1,6 @@
 //! Acquires locks, and explains why they were not acquired.
 
 mod position;
-mod session_wait;
 
 use std::ffi::OsString;
 use std::io::IsTerminal;
@@ -11,14 +10,15 @@ use std::time::{Duration, Instant};
 use tenure::config::default_note;
 use tenure::{AcquireError, Attempt, Error, Grant, Held, SessionEnd, Tenure, Wanted};
 use tenure_api::{
-    AcquireRequest, Grant as ApiGrant, Mode as ModeName, Seconds, Wanted as WantedOfMany,
+    AcquireRequest, Code, Grant as ApiGrant, Mode as ModeName, Seconds, Wanted as WantedOfMany,
 };
-use tenure_core::{LockName, Note, Permits, Weight};
+use tenure_core::{LockName, Note, Permits, RequestId, Weight};
 
 use crate::arguments::{Mode, WaitLimit};
 use crate::failure::{Exit, Failure};
 use crate::grant_variables;
 use crate::output::{self, Output, messages, shell_word};
+use crate::shared_id;
 use crate::supervised_command::Signals;
 use position::report_wait;
 
@@ -38,6 +38,8 @@ pub(crate) struct AcquireOptions {
     pub(crate) lock_delay: Option<Duration>,
     /// The first word of the owner, which marks elections.
     pub(crate) owner_label: Option<&'static str>,
+    /// The ID by which other commands find the grant.
+    pub(crate) request_id: Option<RequestId>,
     /// The exit status if the lock is not acquired.
     pub(crate) conflict: Exit,
 }
@@ -51,6 +53,7 @@ impl Default for AcquireOptions {
             note: Note::new("").expect("no text is a note"),
             lock_delay: None,
             owner_label: None,
+            request_id: None,
             conflict: Exit::No,
         }
     }
@@ -159,6 +162,12 @@ async fn wait_for<G>(
                 tokio::time::sleep(NEW_SESSION_DELAY.min(wait_left().unwrap_or(Duration::MAX)))
                     .await;
             }
+            // Another command with the same ID has just got its grant, which the caller finds.
+            Err(AcquireError::Other(Error::Refused(refusal)))
+                if refusal.code == Code::RequestIdReused =>
+            {
+                tokio::time::sleep(shared_id::POLL_INTERVAL).await;
+            }
             Err(AcquireError::TimedOut(held)) if options.wait == WaitLimit::None => {
                 return Err(
                     options.conflict_or_silence(conflict_failure(names, &held, options), out)
@@ -199,15 +208,13 @@ pub(crate) async fn acquire_for_user(
     signals: &mut Signals,
     out: &Output,
 ) -> Result<ApiGrant, Failure> {
-    let send = async |wait| {
-        let body = body(names, ttl, options);
-        if options.mode.any {
-            return tenure.raw().acquire_any(body, wait).await;
-        }
-        session_wait::acquire(tenure, names, body, request(tenure, names, options), wait).await
+    let send = async |wait| match options.mode.any {
+        true => tenure.raw().acquire_any(body(names, ttl, options), wait).await,
+        false => tenure.raw().acquire_through_session(body(names, ttl, options), wait).await,
     };
     tokio::select! {
         acquired = wait_for(send, names, options, out) => acquired,
+        found = shared_id::wait_for_grant(tenure, names, options.request_id.as_ref()) => found,
         never = report_wait(tenure, names, options.mode, &options.note, out) => match never {},
         signal = signals.next_fatal() => Err(Failure::silent(Exit::signalled(signal))),
     }
@@ -222,6 +229,7 @@ fn body(names: &[LockName], ttl: Duration, options: &AcquireOptions) -> AcquireR
         lock_delay: options.lock_delay.map(Seconds),
         note: Some(options.note.clone()),
         under: grant_variables::outer_lease(),
+        request_id: options.request_id.clone(),
         ..AcquireRequest::default()
     };
     if let [one] = names

@@ -6,7 +6,7 @@ use std::io::Read;
 use clap::Args;
 use tenure::raw::Raw;
 use tenure::{GrantError, LossReason, Tenure};
-use tenure_core::{Lease, LockName, RequestId};
+use tenure_core::{Lease, LockName};
 
 use crate::failure::{Exit, Failure};
 use crate::grant_variables::{LEASE, LOCK, TOKENS, variable};
@@ -117,9 +117,4 @@ fn read_from_stdin() -> Result<String, Failure> {
         Failure::usage(format!("cannot read the lease from standard input: {error}"))
     })?;
     Ok(text)
-}
-
-/// A request id.
-pub(crate) fn request_id(text: &str) -> Result<RequestId, String> {
-    RequestId::new(text).map_err(|why| format!("the request ID {why}"))
 }

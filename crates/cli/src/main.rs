@@ -34,6 +34,7 @@ mod parent_process;
 mod pending_file;
 mod server_health;
 mod service_key;
+mod shared_id;
 mod supervised_command;
 mod watchdog;
 

@@ -49,6 +49,7 @@ pub(crate) mod http;
 #[cfg(feature = "simulation")]
 pub(crate) mod injected_bug;
 pub(crate) mod inline;
+pub(crate) mod interim;
 pub(crate) mod job_start;
 pub(crate) mod lease;
 pub(crate) mod logging;

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::{
-    AcquireRequest, CheckAnswer, CheckRequest, Grant, ReleaseRequest, Released, RenewRequest,
-    Renewed, Seconds,
+    AcquireRequest, CheckAnswer, CheckRequest, FindRequest, Grant, ReleaseRequest, Released,
+    RenewRequest, Renewed, Seconds,
 };
 use tenure_core::{Lease, LockName, Note, RequestId, Token};
 
@@ -15,8 +15,9 @@ use crate::error::{AcquireError, Error, GrantError, Loss, Refusal};
 use crate::internal::ClientHandle;
 use crate::internal::acquire::{self, Lifetime};
 use crate::internal::call::Call;
-use crate::internal::calls::{Check, Release, Renew};
-use crate::internal::{Denied, Failure, pool};
+use crate::internal::calls::{Check, Find, Release, Renew};
+use crate::internal::retry::rule::RetryRule;
+use crate::internal::{Denied, Failure, interim, pool};
 use crate::text::{IntoText, lock_name};
 
 /// Leases without automatic renewal, for programs that store them outside of memory, such as a shell script between
@@ -56,8 +57,21 @@ impl<'a> Raw<'a> {
             .into_answer())
     }
 
-    /// Like [`Raw::acquire`], for any one of the request's `locks`; see [`Tenure::any_lock`](crate::Tenure::any_lock).
-    /// The request needs a `ttl`, and the result has the `name` of the member.
+    /// Like [`Raw::acquire`], but it waits in the client's session, so that a frozen waiter cannot get the locks for its
+    /// whole `ttl`. A `request_id` is for [`Raw::find`] and [`Raw::release_request`], and needs a request for one lock.
+    pub async fn acquire_through_session(
+        &self,
+        request: AcquireRequest,
+        wait: Option<Duration>,
+    ) -> Result<Grant, AcquireError> {
+        let granted = self.client.start(|client| {
+            client.work.clone().run_request(interim::acquire_for_ttl(client, request, wait))
+        });
+        Ok(granted.await??.into_answer())
+    }
+
+    /// Like [`Raw::acquire_through_session`], for any one of the request's `locks`; see
+    /// [`Tenure::any_lock`](crate::Tenure::any_lock). The request needs a `ttl`, and the result has the `name` of the member.
     pub async fn acquire_any(
         &self,
         request: AcquireRequest,
@@ -90,6 +104,24 @@ impl<'a> Raw<'a> {
         let (name, lease) = (self.of.clone(), Some(lease));
         let body = ReleaseRequest { name, lease, ..ReleaseRequest::default() };
         self.call(Release(body)).await
+    }
+
+    /// The grant that this API key has got for one lock with this request ID; `None`: there is none yet, or the server has
+    /// forgotten its end. An ID that has ended is refused as `request_finished`.
+    pub async fn find(
+        &self,
+        name: LockName,
+        request_id: RequestId,
+    ) -> Result<Option<Grant>, Error> {
+        let find = Find { name, body: FindRequest { request_id } };
+        match self.client.retry(find, RetryRule::UntilAccepted).await {
+            Ok(grant) => Ok(Some(grant)),
+            Err(failure) if failure.loss_reason().is_some() => Ok(None),
+            Err(failure) if failure.is_unknown_route() => {
+                Err(Error::NotSupported { capability: "finding a lock by its request ID".into() })
+            }
+            Err(failure) => Err(failure.of_repeatable().into()),
+        }
     }
 
     /// Gives up a request for these locks by its id, whether it waits or was granted.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use tenure::{SESSION_TTL_DEFAULT, Tenure};
 use tenure_api::Grant as ApiGrant;
-use tenure_core::Note;
+use tenure_core::{Note, RequestId};
 
 use crate::acquire::{self, AcquireOptions};
 use crate::arguments::{self, Global, Mode, Names, Waiting};
@@ -14,7 +14,7 @@ use crate::failure::{Exit, Failure};
 use crate::lease::raw_calls;
 use crate::output::{self, Output, shell_word};
 use crate::supervised_command::Signals;
-use crate::{grant_variables, parent_process};
+use crate::{grant_variables, parent_process, shared_id};
 
 /// Take a lock and print its lease
 ///
@@ -43,6 +43,9 @@ pub(crate) struct AcquireArgs {
     /// Shown to other clients as the holder (default: user@host:pid program of the caller)
     #[arg(long, value_name = "TEXT", value_parser = arguments::note(), env = "TENURE_NOTE", hide_env = true)]
     note: Option<Note>,
+    /// A name for this grant, such as pipeline-123, for release and renew. Prints the lock's name in place of the lease
+    #[arg(long, value_name = "ID", value_parser = shared_id::parse)]
+    request_id: Option<RequestId>,
     /// Print `export` lines with TENURE_… variables for eval
     #[arg(long, conflicts_with = "json")]
     export: bool,
@@ -50,7 +53,7 @@ pub(crate) struct AcquireArgs {
 
 /// Takes it.
 pub(crate) fn run(arguments: AcquireArgs, global: &Global) -> Result<(), Failure> {
-    if arguments.mode.any && !arguments.export && !global.json {
+    if arguments.mode.any && !arguments.export && !global.json && arguments.request_id.is_none() {
         return Err(Failure::usage(
             "--any needs --export or --json, because a lease alone does not tell which lock was taken",
         ));
@@ -60,19 +63,37 @@ pub(crate) fn run(arguments: AcquireArgs, global: &Global) -> Result<(), Failure
         wait: arguments.waiting.limit(),
         note: arguments.note.unwrap_or_else(parent_process::note),
         lock_delay: arguments.lock_delay,
+        request_id: arguments.request_id,
         conflict: Exit::Given(arguments.conflict),
         ..AcquireOptions::default()
     };
     let names = arguments.names.all(arguments.mode)?;
+    if options.request_id.is_some() && names.len() > 1 && !arguments.mode.any {
+        return Err(Failure::usage(
+            "--request-id is for one lock, or for --any (take each lock with a command of its own)",
+        ));
+    }
     // A wait uses a session, and the API key may allow no longer TTL than that of the lock.
     let connection = Connection::new(global)?.session_ttl(arguments.ttl.min(SESSION_TTL_DEFAULT));
     connection.session_note(options.note.clone()).run(async |connection| {
         let (ttl, out) = (arguments.ttl, connection.out());
+        let show = |grant: &ApiGrant| match (&options.request_id, &grant.name) {
+            // The logs of a pipeline must not have the lease.
+            (Some(_), Some(name)) if !arguments.export && !out.json => out.line(name.as_str()),
+            _ => print(grant, arguments.export, out),
+        };
         let act = async |tenure: &Tenure, signals: &mut Signals| {
+            if let Some(id) = &options.request_id
+                && let Some(mut grant) =
+                    shared_id::find(tenure, &names, id).await.map_err(shared_id::failure)?
+            {
+                shared_id::renew(tenure, &mut grant, Some(ttl)).await?;
+                return show(&grant).map(|()| 0);
+            }
             let grant =
                 acquire::acquire_for_user(tenure, &names, ttl, &options, signals, out).await?;
-            let printed = print(&grant, arguments.export, out);
-            if let (Err(_), Some(lease)) = (&printed, grant.lease) {
+            let printed = show(&grant);
+            if let (Err(_), Some(lease), None) = (&printed, grant.lease, &options.request_id) {
                 // The user has not seen the lease, so the lock would stay held until it expires.
                 let _ = raw_calls(tenure, names.first()).release(lease).await;
             }

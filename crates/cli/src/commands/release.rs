@@ -1,20 +1,23 @@
 //! `tenure release`: releases a lock, or cancels a request.
 
 use clap::Args;
+use tenure::{GrantError, Tenure};
+use tenure_api::Released;
 use tenure_core::{LockName, RequestId};
 
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::lease::{LeaseArgument, raw_calls, request_id};
+use crate::lease::{LeaseArgument, raw_calls};
 use crate::output::{Cell, Style, format_duration};
+use crate::shared_id::{self, IdArguments};
 
 /// Release a lock
 ///
 /// Exit status 75: the lock was lost before, so another client may have worked at the same time.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Examples:\n  tenure release deploy                      # with the lease in TENURE_LEASE\n  tenure release deploy --lease - < lease"
+    after_help = "Examples:\n  tenure release deploy                      # with the lease in TENURE_LEASE\n  tenure release deploy --lease - < lease\n  tenure release deploy --request-id pipeline-123  # also cancels a request that waits"
 )]
 pub(crate) struct ReleaseArgs {
     /// The lock. Required with --request-id; otherwise a check that TENURE_LEASE belongs to it
@@ -22,25 +25,27 @@ pub(crate) struct ReleaseArgs {
     name: Option<LockName>,
     #[command(flatten)]
     lease: LeaseArgument,
-    /// Cancel the request with this id instead, and release the lock if it was granted
-    #[arg(long, value_name = "ID", value_parser = request_id, conflicts_with = "lease", requires = "name", help_heading = "Advanced")]
-    request_id: Option<RequestId>,
+    #[command(flatten)]
+    id: IdArguments,
 }
 
 /// Releases it.
 pub(crate) fn run(arguments: ReleaseArgs, global: &Global) -> Result<(), Failure> {
-    let ReleaseArgs { name, lease: given, request_id } = arguments;
-    let lease = if request_id.is_none() { Some(given.read(name.as_ref())?) } else { None };
+    let ReleaseArgs { name, lease: given, id } = arguments;
+    let request = id.with_name(name.as_ref());
+    let lease = request.is_none().then(|| given.read(name.as_ref())).transpose()?;
     Connection::new(global)?.run(async |connection| {
         let tenure = connection.connect().await?;
-        let released = match (lease, request_id, &name) {
-            (Some(lease), ..) => raw_calls(&tenure, name.as_ref()).release(lease).await,
-            (None, Some(id), Some(name)) => {
-                tenure.raw().release_request(vec![name.clone()], id).await
+        let released = match (request, lease) {
+            (Some((id, names)), _) => cancel(&tenure, id, names).await,
+            (None, lease) => {
+                raw_calls(&tenure, name.as_ref()).release(lease.expect("it was read")).await
             }
-            _ => return Err(Failure::usage("--request-id needs the lock's NAME too")),
         };
-        let released = released.map_err(|error| given.failed(name.as_ref(), error))?;
+        let released = released.map_err(|error| match error {
+            GrantError::Other(error) => shared_id::failure(error),
+            lost => given.failed(name.as_ref(), lost),
+        })?;
         let out = connection.out();
         if out.json {
             return out.json(&released);
@@ -49,6 +54,9 @@ pub(crate) fn run(arguments: ReleaseArgs, global: &Global) -> Result<(), Failure
             return Ok(());
         }
         match released {
+            _ if released.cancelled && released.released => {
+                out.line("request cancelled and lock released")
+            }
             _ if released.cancelled => out.line("request cancelled"),
             _ if !released.released => out.line("there was nothing to release"),
             _ => out.cells(&[
@@ -57,4 +65,18 @@ pub(crate) fn run(arguments: ReleaseArgs, global: &Global) -> Result<(), Failure
             ]),
         }
     })
+}
+
+/// Cancels the request at each lock, even after a failure. Returns the result that says most.
+async fn cancel(
+    tenure: &Tenure,
+    id: RequestId,
+    names: Vec<LockName>,
+) -> Result<Released, GrantError> {
+    let mut results = Vec::new();
+    for name in names {
+        results.push(tenure.raw().release_request(vec![name], id.clone()).await);
+    }
+    let all: Vec<Released> = results.into_iter().collect::<Result<_, _>>()?;
+    Ok(all.into_iter().max_by_key(|it| it.released).expect("an ID requires a name"))
 }

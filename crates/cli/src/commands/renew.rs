@@ -5,11 +5,16 @@ use std::time::Duration;
 use clap::Args;
 use tenure_core::LockName;
 
+use super::acquire;
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::lease::{LeaseArgument, raw_calls};
 use crate::output::{Cell, Style, format_duration, messages};
+use crate::shared_id::{self, IdArguments};
+
+const NOT_FOUND: &str =
+    "no lock is held with this request ID (it has ended, or tenure acquire had another API key)";
 
 /// Extend a lock
 ///
@@ -17,25 +22,42 @@ use crate::output::{Cell, Style, format_duration, messages};
 #[derive(Args, Debug)]
 #[command(after_help = "Example, with the lease in TENURE_LEASE:\n  tenure renew deploy --ttl 10m")]
 pub(crate) struct RenewArgs {
-    /// The lock, as a check that TENURE_LEASE belongs to it
+    /// The lock. Required with --request-id; otherwise a check that TENURE_LEASE belongs to it
     #[arg(value_name = "NAME", value_parser = arguments::lock_name, value_hint = arguments::LOCK_NAMES)]
     name: Option<LockName>,
     #[command(flatten)]
     lease: LeaseArgument,
+    #[command(flatten)]
+    id: IdArguments,
     /// New TTL from now on; it never shortens the lock [default: as before]
     #[arg(long, value_name = "DUR", value_parser = arguments::duration)]
     ttl: Option<Duration>,
+    /// Print `export` lines with TENURE_… variables for eval
+    #[arg(long, conflicts_with = "json", requires = "request_id")]
+    export: bool,
 }
 
 /// Renews it.
 pub(crate) fn run(arguments: RenewArgs, global: &Global) -> Result<(), Failure> {
-    let RenewArgs { name, lease: given, ttl } = arguments;
-    let lease = given.read(name.as_ref())?;
+    let RenewArgs { name, lease: given, id, ttl, export } = arguments;
+    let request = id.with_name(name.as_ref());
+    let lease = request.is_none().then(|| given.read(name.as_ref())).transpose()?;
     Connection::new(global)?.run(async |connection| {
         let tenure = connection.connect().await?;
-        let renewed = raw_calls(&tenure, name.as_ref()).renew(lease, ttl, None).await;
-        let renewed = renewed.map_err(|error| given.failed(name.as_ref(), error))?;
         let out = connection.out();
+        let renewed = if let Some((id, names)) = request {
+            let found = shared_id::find(&tenure, &names, &id).await.map_err(shared_id::failure)?;
+            let mut grant = found.ok_or_else(|| Failure::new(Exit::Lost, NOT_FOUND))?;
+            let renewed = shared_id::renew(&tenure, &mut grant, ttl).await?;
+            if export {
+                acquire::print(&grant, export, out)?;
+            }
+            renewed
+        } else {
+            let raw = raw_calls(&tenure, name.as_ref());
+            let renewed = raw.renew(lease.expect("it was read"), ttl, None).await;
+            renewed.map_err(|error| given.failed(name.as_ref(), error))?
+        };
         if out.json {
             return out.json(&renewed);
         }
@@ -47,7 +69,7 @@ pub(crate) fn run(arguments: RenewArgs, global: &Global) -> Result<(), Failure> 
                 "release requested {recalled} (finish the work, then run: tenure release)"
             ));
         }
-        if out.quiet {
+        if out.quiet || export {
             return Ok(());
         }
         out.cells(&[

@@ -5,15 +5,18 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::{AtomicU32, Ordering};
 
 use crate::examples;
-use crate::server::{Process, Server, run};
+use crate::server::{Process, Server, eventually, run};
 
 /// Recipes use the key in this file if there is one, and otherwise the operator's.
 const PIPELINE_KEY: &str = "ci.key";
 
+static RUNNERS: AtomicU32 = AtomicU32::new(0);
+
 /// The blocks of the page for CI. A new block does not fit in until it gets a test.
-fn ci_recipes() -> [String; 16] {
+fn ci_recipes() -> [String; 17] {
     let blocks = examples::of_page("use/deploy-lock.md").into_iter().map(|block| block.text);
     Vec::from_iter(blocks).try_into().unwrap()
 }
@@ -31,6 +34,7 @@ fn ci_recipe(text: &str) -> String {
 struct Machine<'a> {
     server: &'a Server,
     root: PathBuf,
+    pipeline: u32,
 }
 
 impl<'a> Machine<'a> {
@@ -41,7 +45,13 @@ impl<'a> Machine<'a> {
             fs::write(&script, "#!/bin/sh\necho running $TENURE_LOCK\n").unwrap();
             fs::set_permissions(script, PermissionsExt::from_mode(0o755)).unwrap();
         }
-        Machine { server, root }
+        Machine { server, root, pipeline: 0 }
+    }
+
+    /// Another runner for each job.
+    fn of_pipeline(server: &'a Server, pipeline: u32) -> Self {
+        let name = format!("runner-{}", RUNNERS.fetch_add(1, Ordering::Relaxed));
+        Machine { pipeline, ..Machine::new(server, &name) }
     }
 
     fn shell(&self, recipe: &str) -> Command {
@@ -50,7 +60,7 @@ impl<'a> Machine<'a> {
             ["/var/lib", "/etc/tenure", "/backup"].into_iter().fold(recipe.to_owned(), below_root);
         let mut shell = self.server.program("sh");
         shell.args(["-c", &recipe]).current_dir(&self.root).env("HOME", &self.root);
-        shell.env("CI_PIPELINE_ID", "7").env("CI_JOB_URL", "job 7");
+        shell.env("CI_PIPELINE_ID", self.pipeline.to_string()).env("CI_JOB_URL", "job 7");
         let key = Some(self.server.file(PIPELINE_KEY)).filter(|file| file.exists());
         shell.envs(key.map(|file| ("TENURE_API_KEY_FILE", file)));
         shell
@@ -72,6 +82,12 @@ impl<'a> Machine<'a> {
         line
     }
 
+    fn assert_is_lost(&self, recipe: &str, words: &str) {
+        let done = run(&mut self.shell(recipe));
+        assert_eq!((done.code, done.stdout.as_str()), (75, ""), "{recipe}{}", done.stderr);
+        assert!(done.stderr.contains(words), "{}", done.stderr);
+    }
+
     fn assert_gives_up(&self, recipe: &str) {
         let done = run(&mut self.shell(&recipe.replace("--wait 30m", "--wait 0")));
         assert_eq!((done.code, done.stdout.as_str()), (1, ""), "{recipe}{}", done.stderr);
@@ -89,31 +105,98 @@ fn holders(server: &Server, name: &str) -> usize {
     server.json(&["why", name])["holders"].as_array().unwrap().len()
 }
 
-/// A server whose clients use the key that the page creates.
-fn server_for_pipelines() -> Server {
-    let server = Server::start();
-    let (operator, add_key) = (Machine::new(&server, "operator"), ci_recipe("keys add"));
-    let key = operator.run(&add_key);
-    assert_ne!(run(&mut operator.shell(&add_key)).code, 0);
-    fs::write(server.file(PIPELINE_KEY), key).unwrap();
-    server
+/// Runs a test with each backend, and with clients that use the key that the page creates.
+fn with_pipeline_key(test: impl Fn(&Server)) {
+    let directory = tempfile::tempdir().unwrap();
+    let database = format!("sqlite:{}", directory.path().join("locks.db").display());
+    for server in [Server::start(), Server::start_over(&database)] {
+        let (operator, add_key) = (Machine::new(&server, "operator"), ci_recipe("keys add"));
+        let key = operator.run(&add_key);
+        assert_ne!(run(&mut operator.shell(&add_key)).code, 0);
+        fs::write(server.file(PIPELINE_KEY), key).unwrap();
+        test(&server);
+    }
 }
 
 #[test]
-fn deploys_take_turns_and_wait_during_a_freeze() {
-    let [_, deploy, begin, end, freeze, thaw, ..] = ci_recipes();
-    let server = server_for_pipelines();
-    let [one, other] = ["one", "other"].map(|name| Machine::new(&server, name));
-    // A pipeline that never got the lock.
-    other.run_twice(&end);
-    // The second time, the file has a lease that has ended.
-    for (take, release) in [(&begin, &end), (&freeze, &thaw)].repeat(2) {
-        one.run_twice(take);
-        other.assert_gives_up(&deploy);
-        other.assert_gives_up(&begin);
-        one.run_twice(release);
-        assert_eq!(other.run_twice(&deploy), "running deploy/production");
-    }
+fn deploys_wait_during_a_freeze() {
+    let [_, deploy, first, _, _, freeze, thaw, ..] = ci_recipes();
+    with_pipeline_key(|server| {
+        let [one, other] = ["one", "other"].map(|name| Machine::new(server, name));
+        // The second time, the file has a lease that has ended.
+        for _ in 0..2 {
+            one.run_twice(&freeze);
+            other.assert_gives_up(&deploy);
+            other.assert_gives_up(&first);
+            one.run_twice(&thaw);
+            assert_eq!(other.run_twice(&deploy), "running deploy/production");
+        }
+    });
+}
+
+#[test]
+fn pipeline_holds_its_lock_from_the_first_job_to_the_last() {
+    let [_, deploy, first, later, last, ..] = ci_recipes();
+    with_pipeline_key(|server| {
+        let job = |pipeline| Machine::of_pipeline(server, pipeline);
+        let token = || server.json(&["why", "deploy/production"])["holders"][0]["token"].take();
+        job(1).assert_is_lost(&later, "no lock is held");
+        assert_eq!(job(1).run(&first), "deploy/production");
+        let held = token();
+        job(1).run(&first);
+        assert_eq!(job(1).run_twice(&later), "running");
+        job(2).assert_gives_up(&deploy);
+        job(2).assert_gives_up(&first);
+        job(2).assert_is_lost(&later, "no lock is held");
+        job(3).run_twice(&last);
+        assert_eq!(token(), held);
+
+        let waiting = Process::start(&mut job(2).shell(&first));
+        server.await_waiters("deploy/production", 1);
+        job(1).run(&last);
+        assert_eq!(waiting.end().code, 0);
+        let held = token();
+        job(1).run(&last);
+        for recipe in [&first, &later] {
+            job(1).assert_is_lost(recipe, "use a new request ID");
+        }
+        job(2).run(&first);
+        job(2).run(&later);
+        assert_eq!(token(), held);
+        job(2).run(&last);
+        assert_eq!(holders(server, "deploy/production"), 0);
+    });
+}
+
+#[test]
+fn last_job_leaves_the_next_holder_alone_after_an_expiry() {
+    let [_, _, first, later, last, ..] = ci_recipes();
+    with_pipeline_key(|server| {
+        let job = |pipeline| Machine::of_pipeline(server, pipeline);
+        job(1).run(&first.replace("1h", "2s"));
+        job(2).run(&first);
+        job(1).assert_is_lost(&later, "expired");
+        job(1).run_twice(&last);
+        job(2).run(&later);
+    });
+}
+
+#[test]
+fn waiting_first_job_ends_with_the_grant_or_the_last_job_of_its_pipeline() {
+    let [_, _, first, later, last, ..] = ci_recipes();
+    with_pipeline_key(|server| {
+        let job = |pipeline| Machine::of_pipeline(server, pipeline);
+        job(1).run(&first);
+        let [one, copy, cancelled] = [2, 2, 3].map(|it| Process::start(&mut job(it).shell(&first)));
+        server.await_waiters("deploy/production", 3);
+        job(3).run(&last);
+        assert_eq!(cancelled.end().code, 75);
+        job(1).run(&last);
+        assert_eq!([one.end().code, copy.end().code], [0, 0]);
+        job(2).run(&later);
+        job(2).run(&last);
+        eventually("the lock is free", || holders(server, "deploy/production") == 0);
+    });
 }
 
 #[test]
@@ -135,22 +218,32 @@ fn repeated_freeze_or_pause_is_extended_and_can_be_ended() {
 
 #[test]
 fn pipelines_keep_their_own_environments() {
-    let [test, begin, work, end] =
-        ["lock --any", "acquire --any", "renew \"$TENURE_LOCK", "release \"$TENURE_LOCK"]
-            .map(ci_recipe);
-    let step = begin + &work;
-    let server = server_for_pipelines();
-    let [runners @ .., late] = ["1", "2", "3", "late"].map(|name| Machine::new(&server, name));
-    for (number, runner) in (1..).zip(&runners) {
-        assert_eq!(runner.run_twice(&test), format!("running staging/{number}"));
-        assert_eq!(runner.run_twice(&step), format!("running staging/{number}"));
-    }
-    late.assert_gives_up(&test);
-    late.assert_gives_up(&step);
-    late.run_twice(&end);
-    runners[1].run_twice(&end);
-    assert_ne!(run(&mut runners[1].shell(&work)).code, 0, "it has no environment");
-    assert_eq!(late.run_twice(&step), "running staging/2");
+    let [test, first, later, last] =
+        ["lock --any", "acquire --any", "renew --any", "release --any"].map(ci_recipe);
+    with_pipeline_key(|server| {
+        let job = |pipeline| Machine::of_pipeline(server, pipeline);
+        for number in 1..=3 {
+            assert_eq!(job(number).run_twice(&test), format!("running staging/{number}"));
+            assert_eq!(job(number).run_twice(&first), format!("staging/{number}"));
+            assert_eq!(job(number).run_twice(&later), format!("running staging/{number}"));
+        }
+        job(4).assert_gives_up(&test);
+        job(4).assert_gives_up(&first);
+        job(5).run_twice(&last);
+        let waiting = Process::start(&mut job(4).shell(&first));
+        server.await_waiters("staging/2", 1);
+        job(2).run_twice(&last);
+        assert_eq!(waiting.end().stdout, "staging/2\n");
+        job(2).assert_is_lost(&later, "has already ended");
+        job(1).run(&last);
+        assert_eq!(job(4).run(&first), "staging/2");
+        assert_eq!(job(4).run(&later), "running staging/2");
+        job(4).run(&last);
+        assert_eq!(
+            ["staging/1", "staging/2", "staging/3"].map(|it| holders(server, it)),
+            [0, 0, 1]
+        );
+    });
 }
 
 #[test]
@@ -174,7 +267,7 @@ fn broken_environment_is_out_of_service_until_its_repair() {
 fn stuck_lock_is_broken_only_once() {
     let [_, _, begin, .., look, free, _, _] = ci_recipes();
     let server = Server::start();
-    let [dead, next] = ["dead", "next"].map(|name| Machine::new(&server, name));
+    let [dead, next] = [1, 2].map(|pipeline| Machine::of_pipeline(&server, pipeline));
     dead.run(&begin);
     for attempt in ["tenure release deploy/production", "tenure release --lease - < /dev/null"] {
         let done = run(&mut next.shell(attempt));

@@ -45,6 +45,27 @@ fn acquire_waits_in_a_session_and_then_has_its_own_ttl() {
 }
 
 #[test]
+fn acquire_that_has_waited_counts_as_one_grant() {
+    for locks in ["a", "a --request-id pipeline-7", "--any a a2"] {
+        for server in [Server::start(), Server::start_over("memory:")] {
+            server.stdout_of(&["acquire", "a2", "--ttl", "1h"]);
+            let line = format!("--json acquire {locks} --ttl 1h");
+            let (_, grant) = wait_for_a(&server, &mut tenure(&server, &line));
+            server.stdout_of(&["release", "--lease", grant["lease"].as_str().unwrap()]);
+            server.stdout_of(&["acquire", "a", "--ttl", "1h"]);
+            let _waiter = Process::start(&mut tenure(&server, "acquire a --ttl 1h"));
+            server.await_waiters("a", 1);
+            let lock = server.json(&["why", "a"]);
+            let history = lock["history"].as_array().unwrap();
+            assert_eq!(history.len(), 2, "{lock}");
+            let held: f64 = history.iter().map(|past| past["held"].as_f64().unwrap()).sum();
+            let expected = lock["queue"][0]["expected_in"].as_f64().unwrap();
+            assert!((expected - held / 2.0).abs() < 0.002, "{lock}");
+        }
+    }
+}
+
+#[test]
 fn frozen_acquire_loses_its_grant_with_its_session() {
     let server = Server::start();
     let lease = server.stdout_of(&["acquire", "a", "--ttl", "1h"]);

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::{AcquireRequest, Code, Grant, HandOverRequest, Seconds};
-use tenure_core::{Lease, LockName, RequestId, limits};
+use tenure_core::{Lease, LockName, RequestId, limits, marks};
 use tenure_runtime::Moment;
 
 use super::calls::HandOver;
@@ -43,11 +43,15 @@ pub(super) const NEW_IDS_MAX: u32 = 3;
 /// A shorter rest of a wait is not worth a new request: the clocks of client and server differ.
 const WAIT_LEFT_MIN: Duration = Duration::from_millis(250);
 
+pub(super) const NO_WAIT: Option<Duration> = Some(Duration::ZERO);
+
 /// What keeps a grant alive.
 #[derive(Clone)]
 pub(crate) enum Lifetime {
     /// The client's own session.
     DefaultSession,
+    /// The client's own session, until the grant is [handed over](super::interim).
+    Interim,
     Session(Arc<SessionState>),
     /// Its own TTL, which the library renews.
     Ttl(Duration),
@@ -89,7 +93,7 @@ impl Lifetime {
             Ok(AbandonedRequest { names, request, give_up_at, number: None, has_member: None })
         };
         let session = match self {
-            Lifetime::DefaultSession => client.session(began, wait).await?,
+            Lifetime::DefaultSession | Lifetime::Interim => client.session(began, wait).await?,
             Lifetime::Session(session) => match session.ended() {
                 Some(end) => return Err(Denied::SessionEnded(end).into()),
                 None => session.clone(),
@@ -117,24 +121,24 @@ pub(crate) fn acquire(
     lifetime: Lifetime,
     wait: Option<Duration>,
 ) -> BoxFuture<'static, Result<Granted, Failure>> {
-    acquire_with(client, body, lifetime, wait, None)
+    acquire_with(client.now(), client, body, lifetime, wait, None)
 }
 
-/// Like [`acquire`]. For `has_member`, see [`AbandonedRequest::has_member`].
+/// Like [`acquire`], for a wait that `began` earlier. For `has_member`, see [`AbandonedRequest::has_member`].
 pub(super) fn acquire_with(
+    began: Moment,
     client: Arc<Client>,
     body: AcquireRequest,
     lifetime: Lifetime,
     wait: Option<Duration>,
     has_member: Option<Arc<AtomicBool>>,
 ) -> BoxFuture<'static, Result<Granted, Failure>> {
-    let waits_in_session = matches!(lifetime, Lifetime::DefaultSession | Lifetime::Session(_))
+    let waits_in_session = !matches!(lifetime, Lifetime::Ttl(_) | Lifetime::Raw(_))
         && wait != Some(Duration::ZERO)
         && client.is_remote();
     // Outside of the future, so that the order is that of the calls.
     let first = lock_names(&body).next().filter(|_| waits_in_session);
     let position = first.map(|name| Position::last(client.clone(), name.clone()));
-    let began = client.now();
     Box::pin(
         Acquisition { client, body, lifetime, began, wait, position, held: None, has_member }.run(),
     )
@@ -248,11 +252,15 @@ impl Acquisition {
 
     fn complete_body(&self, request: RequestId, session: Option<&SessionState>) -> AcquireRequest {
         // An owner for each request, so that the tasks of one program exclude each other.
-        let needs_owner = !matches!(self.lifetime, Lifetime::Raw(_));
+        let label = match self.lifetime {
+            Lifetime::Raw(_) => None,
+            Lifetime::Interim => Some(marks::INTERIM),
+            _ => Some("o"),
+        };
         let body = self.body.clone();
         AcquireRequest {
             session: session.map(|session| session.handle).or(body.session),
-            owner: body.owner.or_else(|| needs_owner.then(|| self.client.names.owner("o"))),
+            owner: body.owner.or_else(|| label.map(|label| self.client.names.owner(label))),
             wait: Some(Seconds(self.wait_left().unwrap_or(limits::WAIT_MAX).min(limits::WAIT_MAX))),
             request_id: Some(request),
             ..body
@@ -293,13 +301,28 @@ pub(crate) fn take_over(
     lease: Lease,
     lifetime: Lifetime,
 ) -> BoxFuture<'static, Result<Granted, Failure>> {
+    take_over_with(client, names, lease, lifetime, None, NO_WAIT)
+}
+
+/// Like [`take_over`], and repeated like a request with this `wait`. A request with the caller's ID is never cancelled.
+pub(super) fn take_over_with(
+    client: Arc<Client>,
+    names: Vec<LockName>,
+    lease: Lease,
+    lifetime: Lifetime,
+    callers_id: Option<RequestId>,
+    wait: Option<Duration>,
+) -> BoxFuture<'static, Result<Granted, Failure>> {
     Box::pin(async move {
-        let (mut new_ids, mut backoff, no_wait) = (0, Backoff::default(), Some(Duration::ZERO));
+        let (mut new_ids, mut backoff) = (0, Backoff::default());
         loop {
             let abandoned =
-                lifetime.begin_request(&client, names.clone(), None, client.now(), no_wait).await?;
-            let pending = PendingRequests::new(client.clone(), abandoned.for_each_lock());
-            let AbandonedRequest { request: id, give_up_at, .. } = abandoned;
+                lifetime.begin_request(&client, names.clone(), None, client.now(), wait).await?;
+            let to_cancel =
+                if callers_id.is_some() { Vec::new() } else { abandoned.for_each_lock() };
+            let pending = PendingRequests::new(client.clone(), to_cancel);
+            let AbandonedRequest { request, give_up_at, .. } = abandoned;
+            let id = callers_id.clone().unwrap_or(request);
             let body = HandOverRequest {
                 lease,
                 session: give_up_at.session().map(|session| session.handle),
@@ -307,7 +330,7 @@ pub(crate) fn take_over(
                 request_id: Some(id.clone()),
             };
             let call = HandOver { name: names[0].clone(), body };
-            let mut state = RetryState::new(client.now(), no_wait, client.options.retry);
+            let mut state = RetryState::new(client.now(), wait, client.options.retry);
             let answer = client.wait_for_answer(call, &mut state, |_, _| {}).await;
             let outcome = answer.map(|(answer, sent)| attempts::with_validity(answer, sent));
             let session = give_up_at.session().cloned();

@@ -164,6 +164,12 @@ calls! {
         names_one_lock!(name);
     };
 
+    Find { name: LockName, body: FindRequest } -> Grant, |c, b| Read,
+    HttpCall::post(paths::lock(&c.name, "/find"), &c.body), b.service.find(&b.identity, c.name, c.body), {
+        names_one_lock!(name);
+        answers_with_locks!();
+    };
+
     GetLock(LockName) -> LockDetails, |c, b| Read,
     HttpCall::get(paths::lock(&c.0, "")), b.service.lock(&c.0), {
         names_one_lock!(0);

@@ -13,15 +13,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, select_all};
-use tenure_api::{AcquireRequest, Code, Mode, Seconds, Wanted};
+use tenure_api::{AcquireRequest, Code, Mode, Wanted};
 use tenure_core::{LockName, PoolRequest, lease_key};
 use tenure_runtime::Moment;
 
-use super::acquire::{Granted, Lifetime, acquire, acquire_with, take_over};
+use super::acquire::{Granted, Lifetime, NO_WAIT, acquire, acquire_with};
 use super::calls::GetInfo;
 use super::retry::Backoff;
 use super::retry::rule::RetryRule;
-use super::{Client, Denied, Failure};
+use super::{Client, Denied, Failure, interim};
 use crate::error::{Held, Refusal};
 use turns::Turn;
 
@@ -29,7 +29,6 @@ use turns::Turn;
 const MEMBERS_MAX: usize = 32;
 /// How often a call that does not wait tries again because of a surplus grant, whose client may have crashed.
 const SURPLUS_RETRIES_MAX: u32 = 5;
-const NO_WAIT: Option<Duration> = Some(Duration::ZERO);
 
 type Acquiring = BoxFuture<'static, Result<Granted, Failure>>;
 
@@ -40,6 +39,11 @@ pub(crate) fn acquire_any(
     lifetime: Lifetime,
     wait: Option<Duration>,
 ) -> Acquiring {
+    if body.request_id.is_some() {
+        let member =
+            acquire_any(client.clone(), interim::in_session(&body), Lifetime::Interim, wait);
+        return Box::pin(async { interim::hand_over(client, member.await?, body).await });
+    }
     let members = match members_of(&body) {
         Ok(members) => members,
         Err(refusal) => return Box::pin(async { Err(Failure::Refused(refusal)) }),
@@ -70,15 +74,14 @@ struct PoolCall {
 
 impl PoolCall {
     async fn run(self, turn: Turn) -> Result<Granted, Failure> {
-        let deadline = self.client.deadline(self.began, self.wait);
-        match self.client.until(deadline, self.try_members()).await {
-            Some(Ok(Ok(granted))) => return Ok(granted),
-            // Waiting requests outlast an outage for as long as the caller allows.
-            Some(Err(failure)) if failure.is_worth_waiting(self.wait) => {}
-            Some(Ok(Err(_)) | Err(Failure::Abandoned { .. })) | None => {}
-            Some(Err(failure)) => return Err(failure),
+        let all_held = |_| Denied::Held(Held::default()).into();
+        let attempt = async { self.try_members().await?.map_err(all_held) };
+        if let Some(granted) =
+            interim::try_before_waiting(&self.client, attempt, self.began, self.wait).await?
+        {
+            return Ok(granted);
         }
-        self.client.until(deadline, turn.wait()).await;
+        self.client.until(self.client.deadline(self.began, self.wait), turn.wait()).await;
         let has_member = Arc::default();
         let requests = self.waiting_requests(&has_member);
         drop(turn);
@@ -142,8 +145,6 @@ impl PoolCall {
     fn waiting_requests(&self, has_member: &Arc<AtomicBool>) -> Vec<Acquiring> {
         let call = self.client.names.owner(PoolRequest::LABEL);
         let outer_lease = self.body.under.map(|lease| lease_key(&lease.hash()));
-        let waited = self.client.now().since(self.began);
-        let wait = self.wait.map(|wait| wait.saturating_sub(waited));
         let lifetime = match &self.lifetime {
             Lifetime::Session(session) => Lifetime::Session(session.clone()),
             _ => Lifetime::DefaultSession,
@@ -152,12 +153,14 @@ impl PoolCall {
             let owner = PoolRequest::owner(&call, index, outer_lease);
             let (name, owner) = (Some(name.clone()), Some(owner));
             let body = AcquireRequest { name, owner, under: None, ttl: None, ..self.body.clone() };
+            let has_member = Some(has_member.clone());
             acquire_with(
+                self.began,
                 self.client.clone(),
                 body,
                 lifetime.clone(),
-                wait,
-                Some(has_member.clone()),
+                self.wait,
+                has_member,
             )
         };
         self.members.iter().enumerate().map(request).collect()
@@ -194,31 +197,19 @@ impl PoolCall {
     /// Gives a grant the TTL or the outer lock that its waiting request has left out. A failure releases the grant.
     async fn apply_deferred_options(self, mut granted: Granted) -> Result<Granted, Failure> {
         let PoolCall { client, mut body, lifetime, .. } = self;
-        let answer = &granted.answer;
-        let (Some(name), Some(lease), Some(session)) =
-            (answer.name.clone(), answer.lease, granted.session.clone())
-        else {
-            return Err(Failure::NotUnderstood(
-                "the server granted a lock, but sent no name or no lease".into(),
-            ));
+        if matches!(lifetime, Lifetime::Ttl(_) | Lifetime::Raw(_)) {
+            return interim::hand_over(client, granted, body).await;
+        }
+        let Some(session) = granted.session.clone().filter(|_| body.under.is_some()) else {
+            return Ok(granted);
         };
-        let completed = match lifetime {
-            Lifetime::Ttl(_) | Lifetime::Raw(_) => {
-                take_over(client, vec![name], lease, Lifetime::Raw(body.ttl.map(Seconds::get)))
-            }
-            // A repeated request returns the same grant, and may add `under`.
-            _ if body.under.is_some() => {
-                (body.name, body.owner) = (Some(name), Some(answer.owner.clone()));
-                body.request_id = Some(answer.request_id.clone());
-                acquire(client, body, Lifetime::Session(session), NO_WAIT)
-            }
-            _ => return Ok(granted),
-        };
-        let mut completed = completed.await?;
+        // A repeated request returns the same grant, and may add `under`.
+        (body.name, body.owner) = (granted.answer.name.clone(), Some(granted.answer.owner.clone()));
+        body.request_id = Some(granted.answer.request_id.clone());
+        let completed = acquire(client, body, Lifetime::Session(session), NO_WAIT).await?;
         granted.pending.settle();
-        // In a session, it is still the request that has waited.
-        completed.number = completed.number.and(granted.number);
-        Ok(completed)
+        // It is still the request that has waited.
+        Ok(Granted { number: granted.number, ..completed })
     }
 }
 
@@ -233,7 +224,6 @@ fn members_of(body: &AcquireRequest) -> Result<Vec<LockName>, Refusal> {
         ("weight", body.weight.is_some() || any(|it| it.weight.is_some())),
         ("owner", body.owner.is_some()),
         ("session", body.session.is_some()),
-        ("request_id", body.request_id.is_some()),
         // It would also delay a member whose surplus grant is cancelled.
         ("at_least", body.at_least.is_some()),
     ];
