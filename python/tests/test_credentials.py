@@ -1,8 +1,10 @@
 """Keys and certificates that are wrong, or are replaced while a client runs."""
 
+import re
 import shutil
 import socket
 import ssl
+import struct
 import subprocess
 import sys
 from collections.abc import Callable
@@ -10,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from conftest import KEY, Server
-from harness.certificates import Authority
+from harness.certificates import LEAF, Authority
 from peers import OK, Caller, Peer, caller_fixture  # noqa: F401
 
 import tenure
@@ -21,10 +23,18 @@ Start = Callable[..., Server]
 
 @pytest.fixture(scope="module")
 def made(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The authorities `old`, `new` and `plain`, each with a certificate for servers and clients."""
+    """The authorities `old`, `new` and `plain`, each with a certificate for servers and clients.
+
+    `expired.crt` is like `new.crt`, and has the same key.
+    """
     directory = tmp_path_factory.mktemp("certificates")
     Authority(directory, "old")
     Authority(directory, "new")
+    request = subprocess.check_output(
+        ["openssl", "req", "-new", "-key", directory / "new.key", "-subj", "/CN=a", *LEAF]
+    )
+    sign = "openssl x509 -req -copy_extensions copy -CA new-ca.crt -CAkey new-ca.key -days -1 -out expired.crt"
+    subprocess.run(sign.split(), input=request, cwd=directory, check=True)
     Authority(directory, "plain", extension="nsComment=without key usage")
     return directory
 
@@ -102,6 +112,67 @@ def test_own_certificate_is_read_again(
     connections = peer.connections
     caller.post()
     assert (peer.posts(), peer.connections) == (2, connections)
+
+
+def test_server_refuses_a_certificate(caller: Caller, start: Start, made: Path, install: Callable[..., None]) -> None:
+    url = encrypted(start, made, "new", "--client-ca", str(made / "new-ca.crt"))
+    for cert, key in [("expired.crt", "new.key"), ("old.crt", "old.key")]:
+        install(ca="new-ca.crt", cert=cert, key=key)
+        caller.connect(url)
+        for _ in range(24):
+            with pytest.raises(tenure.TenureError, match=r"refused the client certificate.*TENURE_CERT"):
+                caller.post()
+            with pytest.raises(tenure.TenureError, match=r"refused the client certificate.*TENURE_CERT"):
+                caller.run(caller.transport.open("/v1/changes"))
+
+
+def test_certificate_is_missing_or_has_no_key(
+    caller: Caller, start: Start, made: Path, install: Callable[..., None], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    url = encrypted(start, made, "new", "--client-ca", str(made / "new-ca.crt"))
+    monkeypatch.delenv("TENURE_API_KEY")
+    install(ca="new-ca.crt", cert="new.crt", key="new.key")
+    caller.connect(url)
+    with pytest.raises(tenure.RequestError, match=r"^no key is known here for this client certificate.*\[\[keys]]"):
+        caller.post()
+    monkeypatch.delenv("TENURE_CERT")
+    monkeypatch.delenv("TENURE_KEY")
+    caller.connect(url)
+    with pytest.raises(tenure.RequestError, match=r"^no API key.*client certificate.*TENURE_CERT"):
+        caller.post()
+
+
+@pytest.mark.parametrize("source", ["TENURE_CERT", "`tls=`", None])
+@pytest.mark.parametrize("is_reset", [False, True])
+def test_connection_that_closes_without_an_alert_names_the_certificate(
+    caller: Caller, made: Path, install: Callable[..., None], source: str | None, is_reset: bool
+) -> None:
+    tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    tls.load_cert_chain(made / "new.crt", made / "new.key")
+
+    def serve(peer: Peer, connection: socket.socket) -> None:
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", is_reset, 0))
+        with tls.wrap_socket(connection, server_side=True) as inner:
+            peer.read(inner)
+
+    install(ca="new-ca.crt")
+    if source:
+        install(cert="old.crt", key="old.key")
+    own = ssl.create_default_context(cafile=made / "new-ca.crt") if source == "`tls=`" else None
+    caller.connect(caller.peer(serve).url.replace("http:", "https:"), tls=own)
+    with pytest.raises(tenure.OutcomeUnknownError) as posted:
+        caller.post()
+    with pytest.raises(tenure.UnavailableError) as opened:
+        caller.run(caller.transport.open("/v1/changes"))
+    with pytest.raises(tenure.UnavailableError) as upgraded:
+        caller.run(caller.transport.open_websocket())
+    # A proxy that restarts closes connections, too.
+    assert not opened.value.is_final
+    assert not upgraded.value.is_final
+    for caught in (posted, opened, upgraded):
+        assert re.findall(r"client certificate.*(TENURE_CERT|`tls=`)", str(caught.value)) == (
+            [source] if source else []
+        )
 
 
 def test_session_ticket_is_not_the_end_of_a_connection(caller: Caller, made: Path) -> None:

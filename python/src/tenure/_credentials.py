@@ -31,6 +31,8 @@ class Credentials:
         self.headers = "".join(f"{name}: {value}\r\n" for name, value in headers.items())
         # It can also come from `TENURE_HEADERS`.
         self.has_key = any(name.lower() == "authorization" for name in headers)
+        self.is_tls_given = tls is not None
+        """Whether the caller's context replaces the files. It does not tell whether it has a certificate."""
         self._tls = tls
         self._digests: list[bytes] = []
         self._proxy: Proxy | None = None

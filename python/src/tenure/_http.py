@@ -54,6 +54,10 @@ class ProtocolError(OSError):
     """The answer is not HTTP, or ends too early."""
 
 
+class NoResponseError(ProtocolError):
+    """The connection has ended before the head of a response."""
+
+
 @dataclass(slots=True, eq=False)
 class Request:
     """A request, apart from what each server needs."""
@@ -213,7 +217,7 @@ async def read_head(stream: Stream, data: bytes | None = None, status_min: int =
             raise ProtocolError(f"the headers of the response are too long: over {HEAD_BYTES_MAX} bytes")
         more = await stream.receive()
         if not more:
-            raise ProtocolError("the connection broke before a response")
+            raise NoResponseError("the connection broke before a response")
         data += more
 
 

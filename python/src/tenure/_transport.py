@@ -13,7 +13,7 @@ from tenure import _process, _retry, _websocket
 from tenure._clock import now
 from tenure._credentials import Credentials, CredentialSource, Find
 from tenure._events import EventReader
-from tenure._http import Body, Request, Response, Stream, read_head, read_response, send_request
+from tenure._http import Body, NoResponseError, Request, Response, Stream, read_head, read_response, send_request
 from tenure._io import BlockingIo, Io, LoopIo, connect_to_any, result, running_loop
 from tenure._pool import Connection, Pool
 from tenure._problems import OverloadError, error_of, forked, has_field, is_wrong_key_limit
@@ -250,7 +250,8 @@ class Transport:
                     return EventReader(stream, body)
                 response.body = await body.read_all()
             except OSError as error:
-                raise _not_executed(f"{server.url} gave no answer", error) from None
+                hint = _certificate_hint(server, credentials, error)
+                raise _not_executed(f"{server.url} gave no answer", error, hint) from None
             raise _error_of(response, server, credentials)
         except BaseException:
             stream.close()
@@ -268,7 +269,8 @@ class Transport:
         except BaseException as error:
             stream.close()
             if isinstance(error, OSError):
-                raise _not_executed(f"{server.url} gave no answer", error) from None
+                hint = _certificate_hint(server, credentials, error)
+                raise _not_executed(f"{server.url} gave no answer", error, hint) from None
             raise
         stream.close()
         # A plain request would get these, too.
@@ -382,6 +384,7 @@ class _Sending:
         transport._pools[attempt.index].record_break(connection)
         text = f"{server.url} gave no answer: {_reason(error)}"
         if server.is_encrypted and not connection.responses:
+            text += _certificate_hint(server, connection.credentials, error)
             if _is_about_certificate(error):
                 return _RejectedError(UnavailableError(text, is_final=True))
             # A reset can arrive in place of the alert.
@@ -506,8 +509,12 @@ def _encode(server: Server, credentials: Credentials, request: Request) -> bytes
 
 def _error_of(response: Response, server: Server, credentials: Credentials) -> Exception:
     error = error_of(response, server.url)
-    if response.status == 401 and isinstance(error, RequestError) and not credentials.has_key:
+    # The server has another message for a client certificate that it does not know.
+    lacks_key = not credentials.has_key and str(error).startswith("no API key")
+    if response.status == 401 and isinstance(error, RequestError) and lacks_key:
         text = "no API key: set TENURE_API_KEY_FILE, `api_key=`, or api_key_file in client.toml"
+        if server.is_encrypted:
+            text += "; if the server expects a client certificate instead, set TENURE_CERT and TENURE_KEY"
         text += credentials.settings.forbidden_hint()
         error = RequestError(text, code=error.code, fields=error.fields)
     elif response.status == 401 and isinstance(error, UnavailableError) and _proxy_for(server, credentials):
@@ -521,7 +528,23 @@ def _connect_hint(server: Server, credentials: Credentials, error: OSError) -> s
         return f"; {this_process()} cannot use a program that another user has started: drop root before the first lock"
     if isinstance(error, PermissionError) and server.socket:
         return f"; {this_process()} must be allowed to write to the socket"
+    if _is_certificate_alert(error):
+        return _certificate_hint(server, credentials, error)
     return credentials.settings.url_hint()
+
+
+def _certificate_hint(server: Server, credentials: Credentials, error: OSError) -> str:
+    """For a new connection that fails before its first response. With TLS 1.3, a refusal can arrive as a bare close."""
+    setting = "give `tls=` a context with" if credentials.is_tls_given else "set TENURE_CERT and TENURE_KEY to"
+    remedy = f"{setting} a valid certificate, signed by tls.client_ca of the server"
+    if _is_certificate_alert(error):
+        return f"; the server has refused the client certificate, or the lack of one: {remedy}"
+    if server.is_encrypted and isinstance(error, NoResponseError | ConnectionError | ssl.SSLEOFError):
+        if credentials.is_tls_given:
+            return f"; if there is a client certificate, the server has probably refused it: {remedy}"
+        if credentials.settings.cert:
+            return f"; the server has probably refused the client certificate: {remedy}"
+    return ""
 
 
 def _not_executed(what: str, error: OSError, hint: str = "") -> Exception:
@@ -535,9 +558,12 @@ def _not_executed(what: str, error: OSError, hint: str = "") -> Exception:
 
 def _is_about_certificate(error: OSError) -> bool:
     """Whether one side rejects the certificate of the other. With TLS 1.3, a server says so only after the request."""
+    return _is_certificate_alert(error) or isinstance(error, ssl.SSLCertVerificationError)
+
+
+def _is_certificate_alert(error: OSError) -> bool:
     reason = str(getattr(error, "reason", ""))
-    is_alert = "ALERT" in reason and any(name in reason for name in _CERTIFICATE_ALERTS)
-    return is_alert or isinstance(error, ssl.SSLCertVerificationError)
+    return "ALERT" in reason and any(name in reason for name in _CERTIFICATE_ALERTS)
 
 
 def _reason(error: OSError) -> str:
@@ -553,8 +579,6 @@ def _reason(error: OSError) -> str:
     elif isinstance(error, ssl.SSLCertVerificationError):
         authority = "put the certificate of its authority, or the self-signed one, in a file, and set TENURE_CA to it"
         reason += f"; {_REMEDIES.get(getattr(error, 'verify_code', 0), authority)}"
-    elif _is_about_certificate(error):
-        reason += "; set TENURE_CERT and TENURE_KEY to a valid certificate, signed by tls.client_ca of the server"
     elif getattr(error, "reason", "") in ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"):
         reason += "; if the server does not speak TLS, use http:// in TENURE_URL"
     return reason
