@@ -383,9 +383,7 @@ async fn accept_tls(
         done = handshake => done.ok()?,
         () = permit.state().close_requested() => return None,
     };
-    let stream = stream
-        .inspect_err(|error| tracing::debug!(event = "handshake_failed", error = %error))
-        .ok()?;
+    let stream = stream.inspect_err(|error| tls.log_failed_handshake(error, peer.address)).ok()?;
     permit.state().handshake_done();
     let certificates = stream.get_ref().1.peer_certificates();
     peer.certificate =

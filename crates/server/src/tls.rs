@@ -4,7 +4,7 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use arc_swap::ArcSwap;
 use parking_lot::Mutex;
@@ -21,12 +21,16 @@ use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate, X509
 use crate::config::{Config, TlsFiles};
 use crate::files::read_bytes;
 
+/// The shortest time between two warnings about refused certificates. Anyone who can connect can cause one.
+const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
+
 /// The certificates in use.
 pub(crate) struct Tls {
     files: TlsFiles,
     settings: SettingNames,
     current: ArcSwap<Loaded>,
     stamps: Mutex<Stamps>,
+    refusal_logged_at: Mutex<Option<Instant>>,
 }
 
 /// The settings of the files, for messages.
@@ -142,7 +146,7 @@ impl Tls {
         let settings = if config.weak_keys { OF_DOUBLEDUTCH } else { OF_SERVE };
         let stamps = Mutex::new(stamps(&files));
         let current = ArcSwap::from_pointee(load(&files, settings)?);
-        Ok(Some(Tls { files, settings, current, stamps }))
+        Ok(Some(Tls { files, settings, current, stamps, refusal_logged_at: Mutex::default() }))
     }
 
     /// Reads the files again. If they are invalid, the old certificates stay in use.
@@ -150,6 +154,24 @@ impl Tls {
         *self.stamps.lock() = stamps(&self.files);
         self.current.store(Arc::new(load(&self.files, self.settings)?));
         Ok(())
+    }
+
+    /// Only a refused client certificate gets a warning.
+    pub(crate) fn log_failed_handshake(&self, error: &io::Error, address: Option<IpAddr>) {
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        let Some(rustls::Error::InvalidCertificate(reason)) = cause else {
+            return tracing::debug!(event = "handshake_failed", error = %error);
+        };
+        let mut logged_at = self.refusal_logged_at.lock();
+        if logged_at.is_none_or(|at| at.elapsed() >= REFUSAL_LOG_INTERVAL) {
+            *logged_at = Some(Instant::now());
+            tracing::warn!(
+                event = "client_certificate_refused",
+                peer = address.map(tracing::field::display),
+                reason = %reason,
+                "the client needs a valid certificate that is signed by tls.client_ca"
+            );
+        }
     }
 
     /// Reasons for which clients may reject the certificate.

@@ -49,13 +49,18 @@ impl Server {
 
     /// With a self-signed certificate for this name.
     pub(crate) fn start_with_certificate(name: &str) -> Self {
+        Self::start_with_certificate_and(name, &[])
+    }
+
+    /// With a self-signed certificate for this name, and further flags.
+    pub(crate) fn start_with_certificate_and(name: &str, more: &[&str]) -> Self {
         let home = tempfile::tempdir().unwrap();
         let made = rcgen::generate_simple_self_signed([name.to_owned()]).unwrap();
         let (certificate, key) = (home.path().join("server.crt"), home.path().join("server.key"));
         std::fs::write(&certificate, made.cert.pem()).unwrap();
         std::fs::write(&key, made.signing_key.serialize_pem()).unwrap();
         let flags = ["--tls-cert", "server.crt", "--tls-key", "server.key"];
-        Self::new(home, "", &[&DATA[..], &flags].concat()).started()
+        Self::new(home, "", &[&DATA[..], &flags, more].concat()).started()
     }
 
     /// With its locks in a database.

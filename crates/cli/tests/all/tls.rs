@@ -1,5 +1,7 @@
 //! Servers with certificates.
 
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
+
 use crate::server::{Server, run};
 
 #[test]
@@ -64,4 +66,38 @@ fn untrusted_certificate_fails_without_retries() {
     let done = run(&mut server.tenure(flags));
     assert_eq!(done.code, 69, "{}", done.stderr);
     assert!(done.stderr.contains("TENURE_CA"), "{}", done.stderr);
+}
+
+#[test]
+fn refused_client_certificate_is_named_by_client_and_server() {
+    let files = tempfile::tempdir().unwrap();
+    let write = |name: &str, text: String| {
+        let path = files.path().join(name);
+        std::fs::write(&path, text).unwrap();
+        path.to_str().unwrap().to_owned()
+    };
+    let mut authority = CertificateParams::default();
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    let flags = ["--client-ca", &write("ca", authority.pem())];
+    let server = Server::start_with_certificate_and("127.0.0.1", &flags);
+    let key = KeyPair::generate().unwrap();
+    let mut client = CertificateParams::new(["ci".to_owned()]).unwrap();
+    let foreign = write("foreign", client.self_signed(&key).unwrap().pem());
+    client.not_after = date_time_ymd(2020, 1, 1);
+    let expired = write("expired", client.signed_by(&key, &authority).unwrap().pem());
+    let key = write("key", key.serialize_pem());
+    let lines = ["lock x -- true", "acquire x"].repeat(6);
+    let attempts = lines.iter().flat_map(|line| [(*line, &expired), (*line, &foreign)]);
+    for (line, certificate) in attempts.chain([("schedule x --every 1h -- true", &expired)]) {
+        let mut command = server.tenure(line.split(' '));
+        command.envs([("TENURE_CERT", certificate), ("TENURE_KEY", &key)]);
+        let done = run(command.env("TENURE_CA", server.file("server.crt")));
+        assert_eq!(done.code, 69, "{line}: {}", done.stderr);
+        assert!(done.stderr.contains("refuses the certificate in TENURE_CERT"), "{}", done.stderr);
+    }
+    let log = server.log();
+    let lines = Vec::from_iter(log.lines().filter(|it| it.contains("client_certificate_refused")));
+    assert!((1..12).contains(&lines.len()), "{log}");
+    assert!(lines[0].contains("expired") && lines[0].contains("127.0.0.1"), "{log}");
 }

@@ -83,7 +83,8 @@ impl Credentials {
             builder = builder.tls_certs_only([]);
         }
         if let Some((certificate, key)) = &self.client {
-            builder = builder.identity(identity(certificate, key)?);
+            // A server refuses a certificate after the handshake, and the client for HTTP/2 loses the alert that says so.
+            builder = builder.identity(identity(certificate, key)?).http1_only();
         }
         let (proxy, headers) = route(&self.way).map_err(|error| error.to_string())?;
         if let Some(proxy) = proxy {
@@ -96,6 +97,9 @@ impl Credentials {
     pub(super) fn unfit(&self, error: &reqwest::Error) -> String {
         let why = super::with_sources(error);
         match (&self.ca, &self.client) {
+            (_, Some((certificate, _))) if why.contains("UnsupportedCertVersion") => {
+                certificate.fault("has no extensions: make it again with a subjectAltName")
+            }
             (_, Some((certificate, key))) if why.contains("key") || why.contains("Key") => {
                 let (certificate, key) = (certificate.path.display(), key.path.display());
                 format!(
