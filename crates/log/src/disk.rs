@@ -1,6 +1,7 @@
 //! The file operations of a log, as an interface, so that tests can make each of them fail.
 
 use std::io;
+use std::path::Path;
 
 #[cfg(unix)]
 mod directory;
@@ -17,6 +18,15 @@ mod no_directory;
 pub(crate) use directory::Directory;
 #[cfg(not(unix))]
 pub(crate) use no_directory::NoDirectory as Directory;
+
+/// Creates a data directory if there is none. It has secrets and is often in a project's folder, so Git must ignore it.
+pub fn create_directory(path: &Path) -> io::Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    std::fs::create_dir_all(path)?;
+    std::fs::write(path.join(".gitignore"), "*\n")
+}
 
 /// A directory of files.
 pub(crate) trait Disk: Send + Sync {

@@ -84,6 +84,7 @@ pub use cluster::change::{ChangeError, ClusterChange};
 pub use cluster::config::Cluster;
 pub use cluster::report::{MemberReport, Report, Role};
 pub use cluster::transport::{Accepting, Opening, Stream, Transport};
+pub use disk::create_directory;
 #[cfg(feature = "simulated")]
 pub use disk::fault::{FaultDisk, Faults};
 pub use error::OpenError;

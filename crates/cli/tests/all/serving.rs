@@ -84,6 +84,23 @@ fn second_ctrl_c_ends_a_draining_server() {
 }
 
 #[test]
+fn only_a_new_data_directory_is_ignored_by_git() {
+    let home = tempfile::tempdir().unwrap();
+    for (flags, directory, expected) in [
+        ("", "tenure-data", Some("*\n")),
+        ("--durability memory --data a/b", "a/b", Some("*\n")),
+        ("--data .", ".", None),
+    ] {
+        let line = format!("exec {TENURE} serve --listen 127.0.0.1:0 {flags}");
+        let mut server = on_terminal(home.path(), &line);
+        greeting(&mut server);
+        stop(server);
+        let file = home.path().join(directory).join(".gitignore");
+        assert_eq!(std::fs::read_to_string(file).ok().as_deref(), expected, "{flags}");
+    }
+}
+
+#[test]
 fn restart_of_a_single_server_keeps_locks() {
     let mut server = Server::start();
     let held = server.json(&["acquire", "deploy", "--ttl", "10m"]);

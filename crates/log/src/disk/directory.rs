@@ -36,7 +36,7 @@ impl Directory {
     /// Opens a directory exclusively. Creates it if needed.
     pub(crate) fn open(path: &Path) -> Result<Self, OpenError> {
         let failed = |what, error: io::Error| OpenError::Io { what, path: path.into(), error };
-        fs::create_dir_all(path).map_err(|error| failed("create the directory", error))?;
+        super::create_directory(path).map_err(|error| failed("create the directory", error))?;
         let lock = private_file()
             .create(true)
             .truncate(false)

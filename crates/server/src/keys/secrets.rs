@@ -43,7 +43,7 @@ pub(crate) fn read_or_create(data: &Path) -> io::Result<StoredSecret> {
         // An empty file is left by a crash between its creation and the write.
         Ok(_) | Err(_) => {}
     }
-    fs::create_dir_all(data)?;
+    tenure_log::create_directory(data)?;
     let secret = new_secret().map_err(|error| io::Error::other(error.to_string()))?;
     let fresh = data.join("api-key.new");
     let mut file =
