@@ -342,6 +342,9 @@ fn not_acquired(names: &[LockName], error: AcquireError, options: &AcquireOption
         AcquireError::CapacityMismatch { .. } if options.mode.any => Failure::usage(format!(
             "one of {all} is in use as a semaphore (the members of a pool must be plain locks)"
         )),
+        AcquireError::CapacityMismatch { .. } if names.len() > 1 => Failure::usage(format!(
+            "one of {all} is in use with another number of permits (--permits counts for every name, so nest two commands)"
+        )),
         AcquireError::CapacityMismatch { has } => Failure::usage(size_mismatch(&all, has)),
         AcquireError::Other(error) => Failure::from(error),
         other => Failure::new(Exit::NotUnderstood, other.to_string()),

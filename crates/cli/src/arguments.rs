@@ -134,7 +134,7 @@ pub(crate) struct Mode {
     /// Take any one of up to 32 named locks (a pool); TENURE_LOCK tells which
     #[arg(long, conflicts_with_all = ["shared", "permits", "weight"])]
     pub(crate) any: bool,
-    /// Allow N holders at the same time (a semaphore)
+    /// Allow N holders at the same time (a semaphore), for each of the names
     #[arg(long, value_name = "N", value_parser = permits)]
     pub(crate) permits: Option<Permits>,
     /// Number of permits to take [default: 1]

@@ -252,7 +252,8 @@ fn on_disk(
     let identity = identity_file.identity();
     if node.is_some_and(|node| node != identity.node) {
         let why = format!(
-            "it has the data of node {}: check --node-id and --data, because each node needs its own directory",
+            "it has the data of node {}: check --node-id and --data. Each node needs its own directory, which is empty at \
+             first, even after a restore on another node",
             identity.node
         );
         return Err(OpenError::Cluster { dir, why });

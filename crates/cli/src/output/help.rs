@@ -108,7 +108,10 @@ pub(crate) fn format_error(error: &clap::Error) -> String {
         }
     }
     let text = text.strip_prefix("error: ").unwrap_or(&text);
-    let lines = text.lines().filter(|line| !line.trim().is_empty()).map(output::clean);
+    // An unknown flag is far more often a slip than a value, so clap's tip would mislead.
+    let is_useful =
+        |line: &&str| !line.trim().is_empty() && !line.contains("' as a value, use '--");
+    let lines = text.lines().filter(is_useful).map(output::clean);
     lines.collect::<Vec<_>>().join("\n")
 }
 

@@ -66,6 +66,7 @@ fn wrong_usage_exits_with_64_and_a_hint() {
         (&["lock", "x", "--weight", "2", "--", "true"], "--permits"),
         (&["lock", "x", "--ttl", "1s", "--grace", "2s", "--", "true"], "--grace"),
         (&["lock", "x\u{1b}[2J", "--", "true"], "U+001B"),
+        (&["check", "x", "--token", "2"], "found\nUsage: tenure check <NAME> <TOKEN>"),
         (&["nonsense"], "unrecognized subcommand"),
         (&["once", "x", "--", "true"], "--every"),
         (&["elect", "x", "--", "true"], "--value"),

@@ -38,6 +38,7 @@ pub(super) fn parse(expression: &str) -> Result<Cron, String> {
         [name] if name.starts_with('@') => parser(false).parse(name).map_err(|_| {
             "a name must be @hourly, @daily, @midnight, @weekly, @monthly or @yearly".into()
         }),
+        ["@every", interval] => Err(format!("for an interval, use `every` {interval:.20}")),
         [first, ..] if first.contains("tz=") => Err("give the zone in `time_zone`".into()),
         [_, _, day, _, weekday] | [_, _, _, day, _, weekday] => {
             let parsed = parser(needs_both_days(day, weekday)).parse(expression);

@@ -128,6 +128,7 @@ fn error_names_the_invalid_field() {
         ("15 24 * * *", "the hour '24'"),
         ("60 0 0 * * *", "the second"),
         ("0 0 * * MONDAY", "the weekday"),
+        ("@every 48h", "use `every` 48h"),
     ] {
         let error = Calendar::new(expression, "UTC").unwrap_err();
         assert!(format!("{error:?}").contains(field), "{error:?}");
