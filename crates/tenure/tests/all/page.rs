@@ -1,12 +1,17 @@
-//! The examples of `docs/program/library.md` under faults. Each file in `page` is a part of one of them.
+//! The examples of `docs/program/library.md` under faults. Each included file is a part of one of them.
+
+mod signals;
 
 #[test]
 fn the_page_has_the_examples_that_are_tested() {
     let page = include_str!("../../../../docs/program/library.md");
     for example in [
+        include_str!("page/blocking_main.rs"),
         include_str!("page/handler.rs"),
         include_str!("page/job.rs"),
         include_str!("page/leader.rs"),
+        include_str!("page/leader_main.rs"),
+        include_str!("page/service_main.rs"),
     ] {
         assert!(page.contains(example), "the page lacks:\n{example}");
     }
