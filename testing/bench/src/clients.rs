@@ -86,15 +86,16 @@ pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
     if setups.contains(&Setup::OneNode) {
         let text = format!("{}\n\n{setting}", table::languages(&all));
         page::fill(&Section { place: page::CLIENTS, text })?;
-        let text = format!("{}\n\n{setting}", table::headline(&all, Setup::OneNode));
+        let text = table::headline(&all, Setup::OneNode);
         page::fill(&Section { place: page::HEADLINE, text })?;
     }
     if setups.contains(&Setup::Postgres) {
         let text = format!("{}\n\n{postgres_setting}", table::headline(&all, Setup::Postgres));
         page::fill(&Section { place: page::POSTGRES_HEADLINE, text })?;
     }
-    let readme = fs::read_to_string(page::README).map_err(BenchError::io(page::README))?;
-    fs::write(page::CHART, table::chart(&readme)).map_err(BenchError::io(page::CHART))
+    let read = |path| fs::read_to_string(path).map_err(BenchError::io(path));
+    let pages = read(page::README)? + &read(page::PERFORMANCE)?;
+    fs::write(page::CHART, table::chart(&pages)).map_err(BenchError::io(page::CHART))
 }
 
 impl ClientOptions {

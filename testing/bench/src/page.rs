@@ -16,7 +16,7 @@ use crate::{cycles, databases, servers, setting, used_names};
 
 /// How a user starts this benchmark.
 const COMMAND: &str = "cargo xtask bench";
-const PERFORMANCE: &str = "docs/reference/performance.md";
+pub(crate) const PERFORMANCE: &str = "docs/reference/performance.md";
 pub(crate) const CHART: &str = "docs/performance.svg";
 pub(crate) const README: &str = "README.md";
 /// Runs of hand-overs and on databases are shorter by this factor, so that the whole run takes only minutes.
@@ -27,7 +27,7 @@ const LEADER_KILLS_PER_ROUND: usize = 2;
 type Place = (&'static str, &'static str);
 
 pub(crate) const HEADLINE: Place = (README, "figures");
-pub(crate) const POSTGRES_HEADLINE: Place = (README, "postgres-figures");
+pub(crate) const POSTGRES_HEADLINE: Place = (PERFORMANCE, "postgres-figures");
 pub(crate) const CLIENTS: Place = (PERFORMANCE, "clients");
 const SETTING: Place = (PERFORMANCE, "setting");
 const ONE_NODE: Place = (PERFORMANCE, "one-node");

@@ -11,7 +11,7 @@ use crate::markdown::{grouped, table};
 const HEADING: [&str; 6] =
     ["language", "load", "cycles/s", "ratio", "p99 wait, ms", "client's CPU, µs"];
 
-/// A library in a table of the README, and the heading of its column.
+/// A library in a [`headline`], and the heading of its column.
 type Column = (&'static str, &'static str);
 
 const BUILT_IN_PEERS: &[Column] = &[(ETCD, "etcd's `Mutex`"), (REDIS, "redsync on Redis")];
@@ -45,7 +45,7 @@ pub(super) fn all(comparisons: &[Comparison]) -> String {
     tables.join("\n\n")
 }
 
-/// The table of the README that has the rows of `setup`.
+/// The table from Go that has the rows of `setup`.
 pub(super) fn headline(comparisons: &[Comparison], setup: Setup) -> String {
     let peers = headline_peers(setup);
     let row = |it: &Comparison| -> Option<Vec<String>> {
@@ -61,9 +61,9 @@ pub(super) fn headline(comparisons: &[Comparison], setup: Setup) -> String {
     table(&heading, 2, shown.filter_map(row))
 }
 
-/// The rates of each [`headline`] as SVG. They are read from the README, because a run may measure only one table.
-pub(super) fn chart(readme: &str) -> String {
-    bars("Cycles a second from Go", &Vec::from_iter(readme.lines().filter_map(parse_rates)))
+/// The rates of each [`headline`] as SVG. They are read from their pages, because a run may measure only one table.
+pub(super) fn chart(pages: &str) -> String {
+    bars("Cycles a second from Go", &Vec::from_iter(pages.lines().filter_map(parse_rates)))
 }
 
 /// The table of the manual: each language on one node, beside Redis.
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn chart_has_the_rates_of_each_table_of_the_readme() {
+    fn chart_has_the_rates_of_each_headline() {
         let all = [comparison(Setup::ThreeNodes, ETCD), comparison(Setup::Postgres, TABLE)];
         for it in &all {
             let groups = Vec::from_iter(headline(&all, it.setup).lines().filter_map(parse_rates));

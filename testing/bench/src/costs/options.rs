@@ -7,7 +7,7 @@ use clap::{Parser, ValueEnum, value_parser};
 
 pub(super) const COMMAND: &str = "cargo xtask bench --costs";
 
-/// Measures what locks cost a database. docs/reference/databases.md defines the counters.
+/// Measures what locks cost a database. docs/design/testing.md defines the counters.
 #[derive(Debug, Parser)]
 #[command(name = COMMAND, bin_name = COMMAND, no_binary_name = true, args_override_self = true)]
 pub struct Options {
