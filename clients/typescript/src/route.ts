@@ -12,6 +12,10 @@ import type { Call, Failure, HttpResponse } from "./wire.js";
 const RESPONSE_MAX_MS = 5500;
 const RESPONSE_LENGTH_MAX = 64 * 1024 * 1024;
 const AGENT_OPTIONS = { keepAlive: true, maxFreeSockets: 20 };
+const CLOSED_CODES: readonly unknown[] = ["ECONNRESET", "EPIPE"];
+const CERTIFICATE_ALERT = /alert [a-z ]*(certificate|unknown ca|decrypt error)/;
+const CERTIFICATE_REFUSED =
+  "the server has probably refused the client certificate; check that tls.cert (TENURE_CERT) is set, has not expired, and is from a CA that the server trusts";
 
 type Envelope = { headers: http.OutgoingHttpHeaders; tls: ConnectionOptions };
 
@@ -56,7 +60,7 @@ export class Route {
           call.onMove ?? (() => fail("the client has closed the connection", 0)),
         ),
       ];
-    }).catch((error) => toFailure(error, request));
+    }).catch((error) => toFailure(error, request, envelope.tls));
     for (const cancel of cancels) cancel();
     if (result.kind === "failed") request?.destroy();
     if (this.#left.signal.aborted) this.#closeIdle();
@@ -109,7 +113,11 @@ function readResponse(response: http.IncomingMessage): Promise<HttpResponse> {
   });
 }
 
-function toFailure(thrown: Error & { errors?: Error[] }, request: http.ClientRequest | undefined): Failure {
+function toFailure(
+  thrown: Error & { errors?: Error[] },
+  request: http.ClientRequest | undefined,
+  tls: ConnectionOptions,
+): Failure {
   // If a host has several addresses, Node reports all failures in one error without a message.
   const error: NodeJS.ErrnoException = thrown.errors?.[0] ?? thrown;
   const socket = request?.socket as TLSSocket | null | undefined;
@@ -117,6 +125,10 @@ function toFailure(thrown: Error & { errors?: Error[] }, request: http.ClientReq
     Boolean(socket?.authorizationError) && socket?.authorizationError === (error.code ?? (error.message as unknown));
   const isConnectFailure = error.syscall === "connect" || error.syscall === "getaddrinfo";
   const isUnsent = !request || isUntrusted || isConnectFailure;
+  // With TLS 1.3, a server refuses a certificate after the client's handshake, and a reset can overtake its alert.
+  const isClosedAfterHandshake = socket?.authorized && !request?.reusedSocket && CLOSED_CODES.includes(error.code);
+  if (CERTIFICATE_ALERT.test(error.message) || (isClosedAfterHandshake && (tls.cert || tls.pfx)))
+    error.message = `${CERTIFICATE_REFUSED}: ${error.message.trim()}`;
   // The server may have closed the idle connection just now.
   const pauseMs = request?.reusedSocket ? 0 : undefined;
   return { kind: "failed", error, mayBeExecuted: !isUnsent, isUntrusted, isConnectFailure, pauseMs };

@@ -1,18 +1,44 @@
 import assert from "node:assert/strict";
+import { X509Certificate } from "node:crypto";
 import { readFileSync, writeFileSync } from "node:fs";
 import http from "node:http";
-import { connect, type Socket } from "node:net";
+import { connect, createServer, type Server as Listener, type Socket } from "node:net";
 import { join } from "node:path";
 import { pipeline } from "node:stream";
 import { test } from "node:test";
+import { type ConnectionOptions, createServer as createTlsServer } from "node:tls";
 import { inspect } from "node:util";
+import { Servers } from "../src/servers.js";
 import { type ClientOptions, readSettings } from "../src/settings.js";
-import { listen, makeDirectory, run, Server } from "./fixture.js";
+import { inForeground } from "../src/waiting.js";
+import { calls } from "../src/wire.js";
+import { eventually, listen, makeDirectory, run, Server } from "./fixture.js";
 
 const directory = makeDirectory();
 const file = (name: string) => join(directory, name);
 const keyOf = (options: ClientOptions, variables: NodeJS.ProcessEnv) =>
   readSettings(options, variables).access.secrets.key;
+
+const LEAF = ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=DNS:localhost"];
+const signedBy = (ca: string) => ["-CA", file(ca), "-CAkey", file(`${ca}.key`)];
+
+function createCertificate(name: string, ...flags: string[]): Promise<unknown> {
+  const key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", file(`${name}.key`)];
+  return run("openssl", ["req", "-x509", ...key, "-subj", `/CN=${name}`, "-out", file(name), ...flags]);
+}
+
+/** The server presents `leaf`, and accepts the client certificates of `ca`. */
+async function startWithTls(): Promise<{ server: Server; url: string }> {
+  await createCertificate("ca");
+  await createCertificate("leaf", ...signedBy("ca"), ...LEAF);
+  const flags = [`--tls-cert=${file("leaf")}`, `--tls-key=${file("leaf.key")}`, `--client-ca=${file("ca")}`];
+  const server = await Server.start(...flags);
+  return { server, url: server.url.replace("127.0.0.1", "localhost") };
+}
+
+function tlsOf(name: string): Record<"ca" | "cert" | "key", Buffer> {
+  return { ca: readFileSync(file("ca")), cert: readFileSync(file(name)), key: readFileSync(file(`${name}.key`)) };
+}
 
 test("empty variables are unset, and URLs are normalised", () => {
   const defaults = readSettings({}, { TENURE_URL: " ", TENURE_PROXY: "", TENURE_CONNECT_TIMEOUT: "" });
@@ -89,19 +115,58 @@ test("wrong setting is named, without its secret", () => {
   assert.throws(() => readSettings("http://a.invalid" as never, {}), /options/);
 });
 
-test("TLS verifies the authority and the host name, presents a certificate, and passes a proxy", async (t) => {
-  const create = (name: string, ...flags: string[]) => {
-    const key = ["-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-keyout", file(`${name}.key`)];
-    return run("openssl", ["req", "-x509", ...key, "-subj", `/CN=${name}`, "-out", file(name), ...flags]);
+/** The causes of so many attempts in a row. */
+async function failRepeatedly(options: ClientOptions, count: number): Promise<string[]> {
+  const servers = new Servers(readSettings(options, {}).access, () => {});
+  const messages: string[] = [];
+  while (messages.length < count) {
+    const outcome = await inForeground(servers.send(calls.view("a")));
+    assert.equal(outcome.kind, "failed");
+    messages.push(outcome.error.message);
+  }
+  return messages;
+}
+
+test("refused client certificate is named at each attempt", async (t) => {
+  const { server, url } = await startWithTls();
+  await createCertificate("expired", ...LEAF);
+  await run("openssl", ["x509", "-in", file("expired"), ...signedBy("ca"), "-days", "0", "-out", file("expired")]);
+  await createCertificate("other-ca");
+  await createCertificate("foreign", ...signedBy("other-ca"), ...LEAF);
+  const { validTo } = new X509Certificate(readFileSync(file("expired")));
+  await eventually(() => Date.now() > Date.parse(validTo) + 1000);
+
+  const refused = [tlsOf("expired"), tlsOf("foreign"), { ...tlsOf("foreign"), maxVersion: "TLSv1.2" as const }];
+  for (const tls of refused) {
+    for (const message of await failRepeatedly({ url, tls }, 24)) assert.match(message, /TENURE_CERT/);
+  }
+  const locks = server.client(t, { url, tls: refused[0], connectTimeout: 1000 });
+  await eventually(async () => {
+    const error = await locks.tryLock("a").catch((error) => error);
+    assert.equal(error.name, "UnavailableError");
+    return error.message.includes("TENURE_CERT");
+  });
+});
+
+test("closed connection points to the client certificate only if one was sent or required", async () => {
+  await createCertificate("ca");
+  await createCertificate("leaf", ...signedBy("ca"), ...LEAF);
+  const tls = tlsOf("leaf");
+  const closeAtRequest = (socket: Socket) => socket.once("data", () => socket.destroy());
+  const isNamed = async (listener: Listener, tls: ConnectionOptions) => {
+    const url = (await listen(listener.unref())).replace("http://127.0.0.1", "https://localhost");
+    return (await failRepeatedly({ url, tls }, 1)).join().includes("TENURE_CERT");
   };
-  await create("ca");
-  const leaf = ["-addext", "basicConstraints=CA:FALSE", "-addext", "subjectAltName=DNS:localhost"];
-  await create("leaf", "-CA", file("ca"), "-CAkey", file("ca.key"), ...leaf);
-  const flags = [`--tls-cert=${file("leaf")}`, `--tls-key=${file("leaf.key")}`, `--client-ca=${file("ca")}`];
-  const server = await Server.start(...flags);
-  const url = server.url.replace("127.0.0.1", "localhost");
+  assert.equal(await isNamed(createTlsServer(tls, closeAtRequest), tls), true);
+  assert.equal(await isNamed(createTlsServer(tls, closeAtRequest), { ca: tls.ca }), false);
+  assert.equal(await isNamed(createTlsServer({ ...tls, requestCert: true }), { ca: tls.ca }), true);
+  assert.equal(await isNamed(createServer(closeAtRequest), tls), false);
+});
+
+test("TLS verifies the authority and the host name, presents a certificate, and passes a proxy", async (t) => {
+  const { server, url } = await startWithTls();
   await assert.rejects(server.client(t, { url }).lock("a"), { name: "UnavailableError", message: /certificate/ });
-  const tls = { ca: readFileSync(file("ca")), cert: readFileSync(file("leaf")), key: readFileSync(file("leaf.key")) };
+  const tls = tlsOf("leaf");
   await assert.rejects(server.client(t, { tls }).lock("a"), /does not match/);
   await server.client(t, { url, tls }).withLock("a", () => {});
   const tunnels = new Set<unknown>();
