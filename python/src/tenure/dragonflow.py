@@ -3,6 +3,10 @@
 Dragonflow finds them by the names `tenure_nb_db_driver`, `tenure_locking_nb_db_driver` and `tenure_pubsub_driver`. They
 have the methods of its `DbApi` and `PubSubApi`, but do not inherit from them: those modules import much that this one
 does not need.
+
+A controller reads all topics from one WebSocket to a random server. Behind a proxy that blocks WebSockets, it logs a
+warning and needs a connection for each topic. A subnet is locked under the ID of its network. If no server can be
+reached, a new locked call raises `UnavailableError` after 10 s, and a queued one keeps waiting.
 """
 
 import contextlib

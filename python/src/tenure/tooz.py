@@ -3,6 +3,14 @@
     [coordination]
     backend_url = tenure://:KEY@host1:7420,host2:7420
 
+Other URLs are `tenure+https://…`, `tenure+unix:/run/tenure/socket`, and `tenure:mysql://user:password@db/tenure` for a
+database without a server. With only `tenure://`, the server is that of `/etc/tenure/client.toml` or `TENURE_URL`.
+
+Timeouts are options of the URL or keywords of `get_coordinator`. `timeout` is the default of `lock_timeout` and
+`membership_timeout`, and `lock_timeout` that of `leader_timeout`. In the URL of a database, `timeout` limits requests
+instead. A member that has dropped out of its groups joins them again at its next `heartbeat` or `run_watchers`. The
+driver also works under eventlet and gevent.
+
 Everything of tooz has names that begin with `tooz/`: the locks `tooz/lock/…`, `tooz/leader/…` and `tooz/member/…`, and
 the rows of the table `tooz`. `GROUP/` is the row of a group, and `GROUP/MEMBER` that of a member.
 """
