@@ -3,6 +3,7 @@
 import contextlib
 import http.client
 import os
+import re
 import shutil
 import signal
 import socket
@@ -12,15 +13,18 @@ import textwrap
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
+from typing import IO
 
 import pytest
-from conftest import KEY, SOON
+from conftest import KEY, SOON, eventually
 from harness.databases import Redis
 from harness.processes import end_with_parent
 from steps import Steps
 
 # More than any test sends at a time.
 REQUESTS_MAX = 100
+
+stop_signals = pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=["SIGTERM", "SIGINT"])
 
 
 class Site:
@@ -48,6 +52,7 @@ class Project:
         self.steps = Steps(SOON)
         self.variables = {"TENURE_URL": url, "TENURE_API_KEY": KEY, **self.steps.variables}
         self._cleanup = contextlib.ExitStack()
+        self._output: IO[bytes] | None = None
         self._threads = ThreadPoolExecutor(REQUESTS_MAX)
         shutil.copy(Path(__file__).with_name("steps.py"), directory)
 
@@ -71,6 +76,14 @@ class Project:
         assert done.returncode == 0, done.stdout
         return done.stdout
 
+    def record_output(self) -> None:
+        """Makes the output of programs that start later available to `await_output`."""
+        self._output = self._cleanup.enter_context((self.directory / "output").open("ab"))
+
+    def await_output(self, pattern: str) -> None:
+        """Waits until a program has printed this."""
+        eventually(lambda: re.search(pattern, (self.directory / "output").read_text()))
+
     def start(self, *command: str, descriptors: Sequence[int] = ()) -> None:
         """Starts a program, in a process group of its own so that its workers can be ended with it."""
         process = subprocess.Popen(
@@ -78,11 +91,14 @@ class Project:
             cwd=self.directory,
             env={**os.environ, **self.variables},
             stdin=subprocess.DEVNULL,
+            stdout=self._output,
+            stderr=self._output,
             pass_fds=descriptors,
             start_new_session=True,
         )
-        self._cleanup.callback(process.wait)
-        self._cleanup.callback(os.killpg, process.pid, signal.SIGKILL)
+        self.process = process
+        """The latest program."""
+        self._cleanup.callback(_kill_group, process)
 
     def serve(self, *command: str) -> Site:
         """Starts a web server on the socket `{descriptor}`. It listens already, so requests wait for the server."""
@@ -107,6 +123,12 @@ class Project:
         self._cleanup.close()
         self.steps.close()
         self._threads.shutdown()
+
+
+def _kill_group(process: "subprocess.Popen[bytes]") -> None:
+    with contextlib.suppress(ProcessLookupError):
+        os.killpg(process.pid, signal.SIGKILL)
+    process.wait()
 
 
 @pytest.fixture(name="project")

@@ -2,16 +2,21 @@
 
 import itertools
 import re
+import signal
+import sys
+import textwrap
 from collections.abc import Callable
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
-from conftest import KEY, Server
+from conftest import KEY, SOON, Server
+from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+from projects import Project, project_fixture, stop_signals  # noqa: F401
 
 import tenure
 
@@ -55,6 +60,9 @@ def test_examples_work_as_printed(
     created: list[Any] = []
     controller = SimpleNamespace(create_network=lambda value, token: created.append((value, token)))
     names: dict[str, Any] = {"controller": controller, "jobs": [SimpleNamespace(run=list)]}
+    names.update(batches=[SimpleNamespace(store=dict)], settle=int)
+    # The handlers would outlast this test.
+    monkeypatch.setattr("signal.signal", lambda *_: None)
     for heading, code in examples("program/python.md").items():
         exec(compile(code.replace("/var/lib/app", str(tmp_path)), heading, "exec"), names)
         assert capsys.readouterr().out.splitlines() == PRINTED.get(heading, []), heading
@@ -65,16 +73,63 @@ def test_examples_work_as_printed(
     assert [value for value, _ in created] == [{"color": "blue"}]
 
 
-def test_wait_is_a_span_in_the_trace_of_its_caller(locks: tenure.Tenure, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.fixture
+def spans(monkeypatch: pytest.MonkeyPatch) -> InMemorySpanExporter:
     provider, exporter = TracerProvider(), InMemorySpanExporter()
     provider.add_span_processor(SimpleSpanProcessor(exporter))
     monkeypatch.setattr("opentelemetry.trace.get_tracer_provider", lambda: provider)
-    names: dict[str, Any] = {"locks": locks}
-    with provider.get_tracer("test").start_as_current_span("request"):
+    return exporter
+
+
+def test_wait_is_a_span_in_the_trace_of_its_caller(locks: tenure.Tenure, spans: InMemorySpanExporter) -> None:
+    names: dict[str, Any] = {"locks": locks, "settle": int}
+    with trace.get_tracer("test").start_as_current_span("request"):
         exec(examples("program/python.md")["Trace the wait"], names)
-    wait, request = exporter.get_finished_spans()
+    wait, request = spans.get_finished_spans()
     assert (wait.name, wait.attributes, wait.parent) == ("tenure.wait", {"tenure.lock": "payments/42"}, request.context)
     assert (wait.end_time or 0) - (wait.start_time or 0) >= int(names["grant"].waited * 1e9) > 0
+    assert not locks.lock("payments/42").locked()
+
+
+def test_wait_that_fails_is_a_span(locks: tenure.Tenure, url: str, spans: InMemorySpanExporter) -> None:
+    code = re.sub(r'(lock\("payments/42").*?\)', r"\1, wait=0)", examples("program/python.md")["Trace the wait"])
+    with tenure.Tenure(url, api_key=KEY) as other, other.lock("payments/42"), pytest.raises(tenure.LockHeldError):
+        exec(code, {"locks": locks})
+    [wait] = spans.get_finished_spans()
+    assert (wait.name, wait.status.status_code) == ("tenure.wait", trace.StatusCode.ERROR)
+
+
+@stop_signals
+@pytest.mark.parametrize(
+    ("heading", "name", "status"), [("When work must stop", "import", 1), ("Elect a leader", "scheduler", 0)]
+)
+def test_work_ends_after_its_step_at_a_signal(
+    project: Project, locks: tenure.Tenure, number: signal.Signals, heading: str, name: str, status: int
+) -> None:
+    work = """
+        import steps
+
+        class Work:
+            def run(self, token=None):
+                steps.pause()
+                steps.pause(is_whole=True)
+
+            store = run
+
+        batches = jobs = [Work(), Work()]
+    """
+    code = examples("program/python.md")
+    project.write("main.py", "\n".join([textwrap.dedent(work), code["Connect"], code["Shut down"], code[heading]]))
+    project.start(sys.executable, "main.py")
+    first_half = project.steps.next()
+    project.process.send_signal(number)
+    first_half.resume()
+    second_half = project.steps.next()
+    assert second_half.facts["is_whole"]
+    assert locks.lock(name).locked()
+    second_half.resume()
+    assert project.process.wait(SOON) == status
+    assert not locks.lock(name).locked()
 
 
 def test_readme_works_as_printed(

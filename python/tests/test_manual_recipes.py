@@ -1,19 +1,28 @@
 """The recipes for frameworks run as printed, with the real frameworks."""
 
+import contextlib
+import os
 import re
+import signal
+import sqlite3
 import sys
+import sysconfig
+import textwrap
 from collections import defaultdict
 from pathlib import Path
 
 import pytest
-from conftest import await_waiters, break_lock, eventually, holders
-from projects import Project, Site, project_fixture  # noqa: F401
+from conftest import PROGRAM, SOON, await_waiters, break_lock, eventually, holders
+from projects import Project, Site, project_fixture, stop_signals  # noqa: F401
 
 import tenure
 
 PAGE = Path(__file__).parents[2] / "docs/program/python-recipes.md"
 # FastAPI runs routes and dependencies with `def` on so many threads.
 FASTAPI_THREADS = 40
+SCRIPTS = sysconfig.get_path("scripts")
+GUNICORN = [sys.executable, "-m", "gunicorn", "--preload", "--workers=2", "--timeout=0", "--bind=fd://{descriptor}"]
+UWSGI = [f"{SCRIPTS}/uwsgi", "--ini", "uwsgi.ini", "--http-socket", "fd://{descriptor}", "-H", sys.prefix, "--module"]
 
 
 def recipes() -> dict[str, str]:
@@ -24,16 +33,21 @@ def recipes() -> dict[str, str]:
     return dict(files)
 
 
+def only_block(language: str) -> str:
+    [block] = re.findall(rf"```{language}\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    return str(block)
+
+
 def copy_recipes(project: Project, *names: str) -> None:
     for name in names:
         project.write(name, recipes()[name])
 
 
 def test_page_has_no_code_without_a_test() -> None:
-    assert set(recipes()) == {"views.py", "tasks.py", "main.py", "test_billing.py", "test_database.py", "conftest.py"}
+    assert set(recipes()) == {"views.py", "tasks.py", "main.py", "test_billing.py", "conftest.py"}
 
 
-def serve_django(project: Project) -> Site:
+def serve_django(project: Project, command: list[str] = GUNICORN) -> Site:
     """Serves `views.py` with `ATOMIC_REQUESTS`. A charge pauses, and so does the end of its commit."""
     models = """
         import steps
@@ -57,6 +71,7 @@ def serve_django(project: Project) -> Site:
         settings.configure(
             ALLOWED_HOSTS=["127.0.0.1"], DATABASES={"default": database}, INSTALLED_APPS=["shop"], ROOT_URLCONF=__name__
         )
+        settings.LOCK_WAIT = "30s"
         application = get_wsgi_application()
 
         import views
@@ -70,8 +85,7 @@ def serve_django(project: Project) -> Site:
     """
     project.write("shop/models.py", models)
     project.write("wsgi.py", site)
-    options = ["--preload", "--workers", "2", "--timeout", "0", "--bind", "fd://{descriptor}"]
-    return project.serve(sys.executable, "-m", "gunicorn", *options, "wsgi")
+    return project.serve(*command, "wsgi")
 
 
 def test_django_commits_under_the_lock(project: Project, locks: tenure.Tenure) -> None:
@@ -93,6 +107,45 @@ def test_django_commits_under_the_lock(project: Project, locks: tenure.Tenure) -
 def test_django_rejects_a_lower_token(project: Project) -> None:
     copy_recipes(project, "views.py")
     assert serve_django(project).post("/pay/8").result()[0] == 409
+
+
+def is_paid(project: Project) -> bool:
+    with contextlib.closing(sqlite3.connect(project.directory / "shop.db")) as database:
+        return bool(database.execute("SELECT is_paid FROM shop_invoice WHERE id = 7").fetchone()[0])
+
+
+@pytest.mark.parametrize(
+    ("command", "number"),
+    [(GUNICORN, signal.SIGTERM), (UWSGI, signal.SIGTERM), (UWSGI, signal.SIGINT)],
+    ids=["gunicorn-SIGTERM", "uwsgi-SIGTERM", "uwsgi-SIGINT"],
+)
+def test_django_finishes_a_request_at_a_signal(
+    project: Project, locks: tenure.Tenure, command: list[str], number: signal.Signals
+) -> None:
+    copy_recipes(project, "views.py")
+    project.write("uwsgi.ini", only_block("ini"))
+    project.record_output()
+    response = serve_django(project, command).post("/pay/7")
+    charge = project.steps.next()
+    project.process.send_signal(number)
+    project.await_output("Handling signal|Gracefully killing worker")
+    charge.resume()
+    project.steps.next().resume()
+    assert response.result() == (200, "paid")
+    project.process.wait(SOON)
+    assert is_paid(project)
+    assert not locks.lock("invoice/7").locked()
+
+
+def test_gunicorn_fails_a_request_at_sigint(project: Project, locks: tenure.Tenure) -> None:
+    copy_recipes(project, "views.py")
+    response = serve_django(project).post("/pay/7")
+    project.steps.next()
+    project.process.send_signal(signal.SIGINT)
+    assert response.result()[0] == 500
+    project.process.wait(SOON)
+    assert not is_paid(project)
+    assert not locks.lock("invoice/7").locked()
 
 
 def test_atomic_requests_commit_after_the_lock(project: Project, locks: tenure.Tenure) -> None:
@@ -124,7 +177,7 @@ def worker(project: Project) -> Project:
         import steps
 
         def pages(account):
-            return [account]
+            return [account] * (2 if account == "large" else 1)
 
         def store(account, token):
             steps.pause(account=account, token=token)
@@ -134,6 +187,7 @@ def worker(project: Project) -> Project:
     """
     project.write("shop.py", shop)
     copy_recipes(project, "tasks.py")
+    project.record_output()
     project.start_celery("--concurrency", "2", "-O", "fair")
     return project
 
@@ -174,8 +228,51 @@ def test_celery_task_resumes_the_lock_of_its_sender(worker: Project, locks: tenu
     assert not locks.lock("export/1").locked()
 
 
-def serve_fastapi(project: Project, wait: str) -> Site:
-    """Serves `main.py` with another `wait`, so that the speed of the machine does not matter. The work pauses."""
+@stop_signals
+def test_celery_finishes_a_task_at_a_signal(worker: Project, locks: tenure.Tenure, number: signal.Signals) -> None:
+    task = evaluate(worker, "sync.delay('large')")
+    first_page = worker.steps.next()
+    worker.process.send_signal(number)
+    worker.await_output("Warm shutdown")
+    first_page.resume()
+    worker.steps.next().resume()
+    worker.process.wait(SOON)
+    assert not locks.lock("sync/large").locked()
+    assert evaluate(worker, f"app.AsyncResult({task!r}).get()") == "done"
+
+
+def test_task_that_stops_early_fails(project: Project) -> None:
+    test = """
+        import pytest, shop, tasks
+        from test_billing import fake
+
+        def test_recall(fake):
+            shop.pages, shop.store = lambda _: [1, 2], lambda *_, **__: fake.recall("sync/1")
+            with pytest.raises(RuntimeError, match="incomplete"):
+                tasks.sync(1)
+    """
+    project.write("shop.py", "")
+    project.write("test_recall.py", test)
+    copy_recipes(project, "test_billing.py", "tasks.py")
+    assert "1 passed" in project.run("-m", "pytest", "test_recall.py")
+
+
+@stop_signals
+def test_celery_beat_resigns_at_a_signal(project: Project, locks: tenure.Tenure, number: signal.Signals) -> None:
+    project.write("shop.py", "")
+    copy_recipes(project, "tasks.py")
+    path = os.pathsep.join([str(Path(PROGRAM).parent), SCRIPTS, os.environ["PATH"]])
+    project.variables.update(PATH=path, CELERY_BROKER_URL="memory://")
+    project.start("sh", "-c", f"exec {only_block('sh')}")
+    eventually(lambda: list(project.directory.glob("celerybeat-schedule*")))
+    assert locks.election("beat").leader()
+    project.process.send_signal(number)
+    project.process.wait(SOON)
+    assert locks.election("beat").leader() is None
+
+
+def serve_fastapi(project: Project, wait: str, more_code: str = "") -> Site:
+    """Serves `main.py`. The work pauses."""
     shop = """
         import steps
 
@@ -184,12 +281,13 @@ def serve_fastapi(project: Project, wait: str) -> Site:
             return "done"
     """
     project.write("shop.py", shop)
-    project.write("main.py", re.sub(r'wait="\w+"', f"wait={wait}", recipes()["main.py"]))
+    project.write("main.py", recipes()["main.py"] + textwrap.dedent(more_code))
+    project.variables["LOCK_WAIT"] = wait
     return project.serve_by_uvicorn()
 
 
 def test_fastapi_serves_more_waiting_requests_than_it_has_threads(project: Project, locks: tenure.Tenure) -> None:
-    site, count = serve_fastapi(project, wait="None"), FASTAPI_THREADS + 10
+    site, count = serve_fastapi(project, wait="1h"), FASTAPI_THREADS + 10
     with locks.lock("account/1"):
         responses = [site.post("/accounts/1/bill") for _ in range(count)]
         await_waiters(locks, "account/1", count)
@@ -202,13 +300,40 @@ def test_fastapi_serves_more_waiting_requests_than_it_has_threads(project: Proje
 
 
 def test_fastapi_reports_a_held_lock_and_a_lost_one(project: Project, locks: tenure.Tenure) -> None:
-    site = serve_fastapi(project, wait="0")
+    site = serve_fastapi(project, wait="0s")
     response = site.post("/accounts/1/bill")
     step = project.steps.next()
     assert site.post("/accounts/1/bill").result()[0] == 409
     break_lock(locks, "account/1")
     step.resume()
     assert response.result()[0] == 500
+
+
+@stop_signals
+def test_fastapi_finishes_a_request_and_resigns_at_a_signal(
+    project: Project, locks: tenure.Tenure, number: signal.Signals
+) -> None:
+    leader = """
+        import asyncio
+
+        @app.post("/lead")
+        async def lead(request: Request):
+            election = request.state.locks.election("scheduler")
+            app.state.leader = asyncio.create_task(election.lead("a", lambda _: asyncio.Event().wait()))
+    """
+    project.record_output()
+    site = serve_fastapi(project, wait="1h", more_code=leader)
+    site.post("/lead")
+    eventually(locks.election("scheduler").leader)
+    response = site.post("/accounts/1/bill")
+    step = project.steps.next()
+    project.process.send_signal(number)
+    project.await_output("Waiting for connections to close")
+    assert locks.lock("account/1").locked()
+    step.resume()
+    assert response.result() == (200, '"done"')
+    project.process.wait(SOON)
+    assert not locks.lock("account/1", "scheduler").locked()
 
 
 def test_unit_tests_need_no_program(project: Project) -> None:
@@ -219,7 +344,22 @@ def test_unit_tests_need_no_program(project: Project) -> None:
 
 
 def test_fixture_of_pytest_asyncio_works(project: Project, locks: tenure.Tenure) -> None:
-    copy_recipes(project, "test_database.py")
+    test = """
+        import pytest, pytest_asyncio, tenure.aio
+
+        locks = tenure.aio.Tenure()
+
+        @pytest_asyncio.fixture
+        async def database():
+            async with locks.lock("db") as grant:
+                yield grant
+
+        @pytest.mark.asyncio
+        @pytest.mark.parametrize("attempt", [1, 2])
+        async def test_database_is_ours(database, attempt):
+            database.check()
+    """
+    project.write("test_database.py", test)
     assert "2 passed" in project.run("-m", "pytest")
     assert not locks.lock("db").locked()
 

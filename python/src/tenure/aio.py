@@ -1,6 +1,7 @@
 """The client for asyncio. The names are those of the package `tenure`.
 
-A lock that is lost cancels the work in `async with`, which then raises `LockLostError`.
+A lock that is lost cancels the work in `async with`, which then raises `LockLostError`. Locks are renewed on a
+thread, so a blocked event loop does not lose them.
 """
 
 from __future__ import annotations
@@ -407,7 +408,8 @@ class Tenure:
 
     `url`: one server or several with commas, or a database. Without it, `TENURE_URL`, `client.toml` and the server of
     this machine are tried, as by the command `tenure`. Locks live as long as the program, and `session_ttl` longer
-    if it dies. While no server can be reached, requests are repeated for `retry` (10 s).
+    if it dies. While no server can be reached, requests are repeated for `retry` (10 s). A call that is already in
+    the queue of a lock keeps waiting through an outage, until its `wait` is over.
 
     `grace`: a lock that cannot be renewed is reported as lost so long before others can get it; by default a quarter
     of `session_ttl`, and 5 s at most. `lock_delay`: a lock that has expired stays unavailable for so long.
