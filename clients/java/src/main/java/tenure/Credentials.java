@@ -8,7 +8,7 @@ final class Credentials {
     private final boolean readsCertificates;
     private volatile String key;
     private volatile SSLContext tls;
-    private Tls.PemFiles files = Tls.PemFiles.NONE;
+    private volatile Tls.PemFiles files = Tls.PemFiles.NONE;
 
     /** A context that is not null replaces the files. */
     Credentials(Settings settings, SSLContext context) {
@@ -27,6 +27,11 @@ final class Credentials {
     /** Null for the JVM's default. */
     SSLContext tls() {
         return tls;
+    }
+
+    /** Whether {@code TENURE_CERT} is in use. */
+    boolean hasCertificate() {
+        return files.chain() != null;
     }
 
     synchronized void reloadKey() {

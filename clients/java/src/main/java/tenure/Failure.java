@@ -7,11 +7,18 @@ import java.net.http.HttpConnectTimeoutException;
 import java.security.GeneralSecurityException;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.regex.Pattern;
 import javax.net.ssl.SSLHandshakeException;
 
 /** Why an attempt has no result. Callers see it as the cause of an exception. */
 final class Failure extends IOException {
     private static final long serialVersionUID = 1;
+
+    private static final Pattern CERTIFICATE_ALERT =
+            Pattern.compile("Received fatal alert: .*(certificate|unknown_ca|decrypt_error)");
+    /** The JDK has no common type for these. */
+    private static final Pattern CLOSED_CONNECTION =
+            Pattern.compile("EOFException|received no bytes|terminated the handshake|reset|Broken pipe|closed");
 
     private final boolean mayHaveRun;
     private final int foreignStatus;
@@ -23,8 +30,14 @@ final class Failure extends IOException {
     }
 
     static Failure of(Address address, Throwable cause) {
-        boolean isUnsent = isConnectFailure(cause) || cause instanceof SSLHandshakeException;
-        return new Failure(address.authority() + ": " + describe(cause), cause, !isUnsent, 0);
+        return mentions(cause, CERTIFICATE_ALERT) ? ofClientCertificate(address, cause) : of(address, cause, "");
+    }
+
+    /** Only the message differs from that of other failures, because a proxy that restarts closes connections too. */
+    static Failure ofClientCertificate(Address address, Throwable cause) {
+        String advice = "; the server has probably refused the client certificate (TENURE_CERT):"
+                + " check that it is set, has not expired, and is from a CA that the server accepts";
+        return of(address, cause, advice);
     }
 
     static Failure silence() {
@@ -48,6 +61,10 @@ final class Failure extends IOException {
         return cause instanceof ConnectException
                 || cause instanceof HttpConnectTimeoutException
                 || cause instanceof UnknownHostException;
+    }
+
+    static boolean isClosedConnection(Throwable cause) {
+        return !isConnectFailure(cause) && mentions(cause, CLOSED_CONNECTION);
     }
 
     boolean mayHaveRun() {
@@ -80,6 +97,15 @@ final class Failure extends IOException {
 
     UnavailableException toUnavailable() {
         return new UnavailableException(getMessage(), origin());
+    }
+
+    private static Failure of(Address address, Throwable cause, String advice) {
+        boolean isUnsent = isConnectFailure(cause) || cause instanceof SSLHandshakeException;
+        return new Failure(address.authority() + ": " + describe(cause) + advice, cause, !isUnsent, 0);
+    }
+
+    private static boolean mentions(Throwable error, Pattern text) {
+        return error != null && (text.matcher(error.toString()).find() || mentions(error.getCause(), text));
     }
 
     /** The JDK's failures to connect have no message; only the first cause shows an unknown host name. */

@@ -51,6 +51,12 @@ final class Response {
         return new Response(status, fields, path, failure, ofClient);
     }
 
+    Response withDetail(String detail) {
+        Map<String, String> changed = new HashMap<>(fields);
+        changed.put(path + "detail", detail);
+        return new Response(status, changed, path, failure, namespace);
+    }
+
     int status() {
         return status;
     }

@@ -31,6 +31,9 @@ final class Transport implements Channel {
     private final boolean choosesIps;
 
     private volatile Connections current;
+    /** The latest number of moves after which a server has responded. Each move begins with new connections. */
+    private volatile long respondedMoves = -1;
+
     private long currentMoves;
     private SSLContext currentTls;
     private boolean isClosed;
@@ -65,6 +68,38 @@ final class Transport implements Channel {
 
     @Override
     public Response send(long moves, Request request) throws IOException, InterruptedException {
+        Address address = Address.after(moves, addresses);
+        try {
+            Response response = sendWithCredentials(moves, request);
+            respondedMoves = Math.max(moves, respondedMoves);
+            return address.isTls() ? explainMissingKey(response) : response;
+        } catch (IOException e) {
+            // With TLS 1.3, a refusal comes after the client's handshake, and the close can overtake its alert.
+            boolean isUnproven = address.isTls() && credentials.hasCertificate() && moves > respondedMoves;
+            if (isUnproven && Failure.isClosedConnection(e)) {
+                return Response.of(Failure.ofClientCertificate(address, e));
+            }
+            throw e;
+        }
+    }
+
+    @Override
+    public synchronized void close() {
+        if (!isClosed) {
+            isClosed = true;
+            current.leave();
+        }
+    }
+
+    /** The JDK does not send a certificate of a CA that the server has not named, so the server sees no credentials. */
+    private static Response explainMissingKey(Response response) {
+        String detail = response.text("detail");
+        String advice = "; if you use a client certificate, the server has received none:"
+                + " check that TENURE_CERT is set, and is from a CA that the server accepts";
+        return detail.startsWith("no API key") ? response.withDetail(detail + advice) : response;
+    }
+
+    private Response sendWithCredentials(long moves, Request request) throws IOException, InterruptedException {
         String key = credentials.key();
         SSLContext tls = credentials.tls();
         Connections.Reply http = exchange(moves, request);
@@ -82,14 +117,6 @@ final class Transport implements Channel {
             return response;
         }
         return Response.of(Failure.foreign(Address.after(moves, addresses), http.statusCode(), http.location()));
-    }
-
-    @Override
-    public synchronized void close() {
-        if (!isClosed) {
-            isClosed = true;
-            current.leave();
-        }
     }
 
     private Connections.Reply exchange(long moves, Request request) throws IOException, InterruptedException {

@@ -1,11 +1,14 @@
 package tenure;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.net.ServerSocket;
 import java.net.Socket;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -17,6 +20,9 @@ import javax.net.ssl.SSLHandshakeException;
 import org.junit.jupiter.api.Test;
 
 final class TlsTest extends Fixture {
+    private static final String NEW_KEY =
+            "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=NAME -keyout NAME.key";
+
     @Test
     void serverIsTrustedByTheCaFileAndOnlyUnderItsName() throws Exception {
         Server secure = startSecure();
@@ -41,6 +47,47 @@ final class TlsTest extends Fixture {
         assertTrue(assertThrows(IllegalArgumentException.class, builder::build)
                 .getMessage()
                 .contains("PKCS#8"));
+    }
+
+    @Test
+    void refusedClientCertificateIsNamed() throws Exception {
+        openssl("openssl req -x509 " + NEW_KEY + " -out NAME.crt", "authority");
+        openssl("openssl req " + NEW_KEY + " -addext subjectAltName=DNS:NAME -out NAME.csr", "expired");
+        openssl(
+                "openssl x509 -req -in NAME.csr -copy_extensions copy -days -1"
+                        + " -CA authority.crt -CAkey authority.key -out NAME.crt",
+                "expired");
+        createCertificate("foreign");
+        Server secure = startSecure("--client-ca=" + file("authority.crt"));
+        Tenure.Builder builder = builder(secure.url).apiKey("").ca(file("server.crt"));
+        assertCertificateIsNamed(builder, RejectedException.class);
+        builder.certificate(file("foreign.crt"), file("foreign.key"));
+        assertCertificateIsNamed(builder, RejectedException.class);
+        builder.certificate(file("expired.crt"), file("expired.key"));
+        assertCertificateIsNamed(builder, UnavailableException.class);
+        var warnings = log.text.toString().lines().filter(line -> !line.contains("TimeoutException"));
+        assertTrue(warnings.allMatch(line -> line.contains("TENURE_CERT")), log.text::toString);
+    }
+
+    @Test
+    void closedConnectionNamesTheCertificateOnlyIfOneIsSet() throws Exception {
+        createCertificate("client");
+        var listener = own(new ServerSocket(0, 16, InetAddress.getLoopbackAddress()));
+        new Job<Void>(() -> {
+            while (true) {
+                listener.accept().close();
+            }
+        });
+        Tenure.Builder builder = builder("https://127.0.0.1:" + listener.getLocalPort());
+        assertFalse(firstFailure(builder).contains("TENURE_CERT"));
+        builder.certificate(file("client.crt"), file("client.key"));
+        assertTrue(firstFailure(builder).contains("TENURE_CERT"));
+
+        // Bound without listening, so it refuses connections.
+        Socket down = own(new Socket());
+        down.bind(new InetSocketAddress("127.0.0.1", 0));
+        builder.url("https://127.0.0.1:" + down.getLocalPort());
+        assertFalse(firstFailure(builder).contains("TENURE_CERT"));
     }
 
     @Test
@@ -123,8 +170,8 @@ final class TlsTest extends Fixture {
     }
 
     private void createCertificate(String name) throws Exception {
-        String command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=NAME"
-                + " -addext subjectAltName=IP:127.0.0.1,DNS:locks.test -addext basicConstraints=CA:false -keyout NAME.key -out NAME.crt";
+        String command = "openssl req -x509 " + NEW_KEY
+                + " -addext subjectAltName=IP:127.0.0.1,DNS:locks.test -addext basicConstraints=CA:false -out NAME.crt";
         openssl(command, name);
     }
 
@@ -135,6 +182,27 @@ final class TlsTest extends Fixture {
 
     private Path file(String name) {
         return directory.resolve(name);
+    }
+
+    /** The refusal races with the request, so one attempt does not show all of its forms. */
+    private static void assertCertificateIsNamed(Tenure.Builder builder, Class<? extends TenureException> type) {
+        for (int attempt = 0; attempt < 24; attempt++) {
+            try (Tenure client = builder.build()) {
+                String message =
+                        assertThrows(type, () -> client.tryAcquire("a")).getMessage();
+                assertTrue(message.contains("TENURE_CERT"), message);
+            }
+        }
+    }
+
+    private static String firstFailure(Tenure.Builder builder) throws InterruptedException {
+        var warnings = new Log();
+        try (Tenure client = builder.logger(warnings).build()) {
+            var waiter = client.acquireAsync("a", Tenure.FOREVER);
+            eventually(() -> !warnings.text.isEmpty());
+            assertFalse(waiter.isDone());
+            return warnings.text.toString();
+        }
     }
 
     private void assertRefused(Tenure.Builder builder, String cause) {
