@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.opentelemetry.api.common.AttributeKey;
 import io.opentelemetry.api.trace.Span;
+import io.opentelemetry.api.trace.StatusCode;
 import io.opentelemetry.api.trace.Tracer;
 import io.opentelemetry.context.Context;
 import io.opentelemetry.sdk.testing.exporter.InMemorySpanExporter;
@@ -20,8 +21,9 @@ import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.PreparedStatement;
 import java.sql.SQLException;
-import java.time.Instant;
+import java.time.Duration;
 import java.util.List;
+import java.util.concurrent.Callable;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
@@ -92,31 +94,51 @@ final class RecipesTest {
         assertThrows(CancellationException.class, () -> execute(query, lock.grant()));
     }
 
-    static void traceWait(Tracer tracer, Grant grant) {
-        Instant now = Instant.now();
-        tracer.spanBuilder("tenure.wait")
-                .setAttribute("tenure.lock", grant.name())
-                .setStartTimestamp(now.minus(grant.waited()))
-                .startSpan()
-                .end(now);
+    static void report(Tracer tracer, Tenure locks, Duration wait) throws InterruptedException {
+        Span span = tracer.spanBuilder("tenure.wait").startSpan();
+        span.setAttribute("tenure.lock", "report");
+        try {
+            locks.withLock("report", wait, grant -> {
+                span.end();
+                writeReport(grant.token());
+            });
+        } catch (Exception e) {
+            span.setStatus(StatusCode.ERROR, e.toString()).end();
+            throw e;
+        }
+    }
+
+    private static void writeReport(long token) {
+        throw new ArithmeticException();
     }
 
     @Test
-    void waitIsASpanInTheTraceOfItsCaller() throws Exception {
+    void eachWaitIsASpanInTheTraceOfItsCallerAndShowsOnlyItsOwnFailure() throws Exception {
         var exporter = InMemorySpanExporter.create();
         try (var provider = SdkTracerProvider.builder()
                         .addSpanProcessor(SimpleSpanProcessor.create(exporter))
                         .build();
-                Tenure locks = new FakeServer().client().build();
-                Grant grant = locks.acquire("a")) {
+                Tenure locks = new FakeServer().client().build()) {
             Tracer tracer = provider.get("test");
             Span request = tracer.spanBuilder("request").startSpan();
-            Context.current().with(request).wrap(() -> traceWait(tracer, grant)).run();
-            SpanData span = exporter.getFinishedSpanItems().get(0);
-            assertEquals("tenure.wait", span.getName());
-            assertEquals("a", span.getAttributes().get(AttributeKey.stringKey("tenure.lock")));
-            assertEquals(request.getSpanContext(), span.getParentSpanContext());
-            assertEquals(grant.waited().toNanos(), span.getEndEpochNanos() - span.getStartEpochNanos());
+            Callable<Void> call = Context.current().with(request).wrap(() -> {
+                report(tracer, locks, Duration.ZERO);
+                return null;
+            });
+            assertThrows(ArithmeticException.class, call::call);
+            Grant busy = locks.acquire("report");
+            assertThrows(LockHeldException.class, call::call);
+            busy.close();
+
+            List<SpanData> spans = exporter.getFinishedSpanItems();
+            assertEquals(
+                    List.of(StatusCode.UNSET, StatusCode.ERROR),
+                    spans.stream().map(span -> span.getStatus().getStatusCode()).toList());
+            for (SpanData span : spans) {
+                assertEquals("tenure.wait", span.getName());
+                assertEquals("report", span.getAttributes().get(AttributeKey.stringKey("tenure.lock")));
+                assertEquals(request.getSpanContext(), span.getParentSpanContext());
+            }
         }
     }
 

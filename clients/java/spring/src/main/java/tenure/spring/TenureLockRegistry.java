@@ -6,7 +6,10 @@ import org.springframework.integration.support.locks.LockRegistry;
 import tenure.Tenure;
 import tenure.TenureLock;
 
-/** Locks for Spring Integration. It stores nothing for a key that is not locked. */
+/**
+ * Locks for Spring Integration. It stores nothing for a key that is not locked. A lock can end two thirds of the session's
+ * TTL after a connection fails, because the client renews it after each third.
+ */
 public final class TenureLockRegistry implements LockRegistry {
     private final Tenure locks;
 

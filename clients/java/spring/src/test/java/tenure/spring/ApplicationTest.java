@@ -20,19 +20,12 @@ import tenure.Tenure;
 final class ApplicationTest extends Fixture {
     @Test
     void sigtermFreesNoLockUnderRunningWork() throws Exception {
-        try (Program shop = startShop()) {
-            assertEquals(List.of("working", "working"), List.of(shop.nextReport(), shop.nextReport()));
-            shop.terminate();
-            assertEquals("closed", shop.nextReport());
-            assertTrue(isHeld("invoices"));
-            shop.send("");
-            assertEquals(List.of("sent", "client is closing"), List.of(shop.nextReport(), shop.nextReport()));
-            assertTrue(isHeld("account/7"));
-            shop.send("");
-            assertEquals("booked, valid: true", shop.nextReport());
-            shop.awaitExit();
-            assertFalse(isHeld("invoices") || isHeld("account/7"));
-        }
+        assertFreesNoLockUnderRunningWork("TERM");
+    }
+
+    @Test
+    void sigintFreesNoLockUnderRunningWork() throws Exception {
+        assertFreesNoLockUnderRunningWork("INT");
     }
 
     @Test
@@ -60,6 +53,22 @@ final class ApplicationTest extends Fixture {
         String source = Files.readString(Path.of("src/test/java/example/Billing.java"));
         assertTrue(Files.readString(Path.of("../../../docs/program/java.md"))
                 .contains(source.substring(source.indexOf("@Service"))));
+    }
+
+    private void assertFreesNoLockUnderRunningWork(String signal) throws Exception {
+        try (Program shop = startShop()) {
+            assertEquals(List.of("working", "working"), List.of(shop.nextReport(), shop.nextReport()));
+            shop.signal(signal);
+            assertEquals("closed", shop.nextReport());
+            assertTrue(isHeld("invoices"));
+            shop.send("");
+            assertEquals(List.of("sent", "client is closing"), List.of(shop.nextReport(), shop.nextReport()));
+            assertTrue(isHeld("account/7"));
+            shop.send("");
+            assertEquals("booked, valid: true", shop.nextReport());
+            shop.awaitExit();
+            assertFalse(isHeld("invoices") || isHeld("account/7"));
+        }
     }
 
     private Program startShop() throws IOException {

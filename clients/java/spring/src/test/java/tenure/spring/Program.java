@@ -15,7 +15,10 @@ import java.util.stream.Stream;
 
 /** A process that can be restarted, and ends with the thread that starts it. Its reports are lines that begin with "> ". */
 final class Program implements AutoCloseable {
-    private final ProcessBuilder command = new ProcessBuilder("setpriv", "--pdeathsig=KILL");
+    /** A background job of a shell ignores SIGINT, and its children would inherit that. */
+    private final ProcessBuilder command =
+            new ProcessBuilder("setpriv", "--pdeathsig=KILL", "env", "--default-signal=INT");
+
     private final Path output;
     private Process process;
     private int reportsRead;
@@ -53,6 +56,14 @@ final class Program implements AutoCloseable {
     /** Sends SIGTERM. Unlike {@link Process#destroy}, it leaves the input open. */
     void terminate() {
         process.toHandle().destroy();
+    }
+
+    void signal(String name) throws Exception {
+        assertEquals(
+                0,
+                new ProcessBuilder("sh", "-c", "kill -" + name + " " + process.pid())
+                        .start()
+                        .waitFor());
     }
 
     int awaitExit() throws Exception {
