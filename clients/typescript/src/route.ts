@@ -125,8 +125,10 @@ function toFailure(
     Boolean(socket?.authorizationError) && socket?.authorizationError === (error.code ?? (error.message as unknown));
   const isConnectFailure = error.syscall === "connect" || error.syscall === "getaddrinfo";
   const isUnsent = !request || isUntrusted || isConnectFailure;
+  // Bun does not show the state of the handshake.
+  const hasHandshake = socket?.authorized || (process.versions.bun && request?.protocol === "https:");
   // With TLS 1.3, a server refuses a certificate after the client's handshake, and a reset can overtake its alert.
-  const isClosedAfterHandshake = socket?.authorized && !request?.reusedSocket && CLOSED_CODES.includes(error.code);
+  const isClosedAfterHandshake = hasHandshake && !request?.reusedSocket && CLOSED_CODES.includes(error.code);
   if (CERTIFICATE_ALERT.test(error.message) || (isClosedAfterHandshake && (tls.cert || tls.pfx)))
     error.message = `${CERTIFICATE_REFUSED}: ${error.message.trim()}`;
   // The server may have closed the idle connection just now.

@@ -12,12 +12,17 @@ import { createInterface } from "node:readline";
 import { text } from "node:stream/consumers";
 import type { TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
+import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { type ClientOptions, Tenure } from "../src/index.js";
 
 export const KEY = "key-of-the-typescript-tests";
 export const run = promisify(execFile);
 export const PROGRAM = process.env.TENURE_BIN ?? assert.fail("TENURE_BIN must be the path of the program tenure");
+const bunPlatform = process.arch === "x64" ? "x64-baseline" : "aarch64";
+export const BUN = fileURLToPath(
+  new URL(`../../recipes/node_modules/@oven/bun-linux-${bunPlatform}/bin/bun`, import.meta.url),
+);
 const WAIT_MAX_MS = 60_000;
 
 for (const name of Object.keys(process.env)) if (name.startsWith("TENURE_")) delete process.env[name];

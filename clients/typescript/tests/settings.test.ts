@@ -7,12 +7,13 @@ import { join } from "node:path";
 import { pipeline } from "node:stream";
 import { test } from "node:test";
 import { type ConnectionOptions, createServer as createTlsServer } from "node:tls";
+import { fileURLToPath } from "node:url";
 import { inspect } from "node:util";
 import { Servers } from "../src/servers.js";
 import { type ClientOptions, readSettings } from "../src/settings.js";
 import { inForeground } from "../src/waiting.js";
 import { calls } from "../src/wire.js";
-import { eventually, listen, makeDirectory, run, Server } from "./fixture.js";
+import { BUN, eventually, listen, makeDirectory, run, Server } from "./fixture.js";
 
 const directory = makeDirectory();
 const file = (name: string) => join(directory, name);
@@ -146,6 +147,13 @@ test("refused client certificate is named at each attempt", async (t) => {
     assert.equal(error.name, "UnavailableError");
     return error.message.includes("TENURE_CERT");
   });
+
+  const library = fileURLToPath(new URL("../package/index.js", import.meta.url));
+  const script = `const { Tenure } = require(${JSON.stringify(library)});
+    new Tenure({ logger: { warn(message) { console.log(message); process.exit(); } } }).lock("a");`;
+  const files = { TENURE_CA: file("ca"), TENURE_CERT: file("expired"), TENURE_KEY: file("expired.key") };
+  const env = { ...server.variables, ...files, TENURE_URL: url, DO_NOT_TRACK: "1" };
+  assert.match((await run(BUN, ["--no-install", "--eval", script], { env })).stdout, /TENURE_CERT/);
 });
 
 test("closed connection points to the client certificate only if one was sent or required", async () => {
