@@ -194,7 +194,8 @@ function readSecrets(options: ClientOptions, variable: Variables, urls: URL[]): 
   const localFile = `${path("DATA") ?? "tenure-data"}/api-key`;
   const givenKey = options.apiKey ? `${options.apiKey}`.trim() : variable("API_KEY");
   demand(/^[ -~]*$/.test(givenKey ?? ""), "apiKey (TENURE_API_KEY) must be printable ASCII");
-  const defaultFile = isLoopback && existsSync(localFile) ? localFile : undefined;
+  // Without the comment in the call, `next build` takes the key for an asset, and copies it into the deployment.
+  const defaultFile = isLoopback && existsSync(/* turbopackIgnore: true */ localFile) ? localFile : undefined;
   const keyFile = givenKey ? undefined : (path("API_KEY_FILE") ?? defaultFile);
   const key = keyFile ? readKey(keyFile) : givenKey;
   if (urls.every((url) => url.protocol === "http:")) return { key, keyFile, tls: {}, tlsFiles: {} };
