@@ -5,7 +5,10 @@ import { recognizeInAllCopies } from "./instances.js";
 import { MemoryBackend } from "./memory.js";
 import { type ClientOptions, readSettings } from "./settings.js";
 
-/** A client for tests, with its own locks in memory. It reads no variables, and logs nothing by default. */
+/**
+ * A client for tests, with its own locks in memory. It reads no variables, does not check cron expressions, and logs
+ * nothing by default.
+ */
 export class FakeTenure extends Tenure {
   readonly #memory: MemoryBackend;
 

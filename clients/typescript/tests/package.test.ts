@@ -4,11 +4,11 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { cpSync, existsSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from "node:fs";
 import http from "node:http";
-import { join } from "node:path";
-import { describe, test } from "node:test";
+import { basename, join } from "node:path";
+import { describe, type TestContext, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { buildSync } from "esbuild";
-import { eventually, makeDirectory, refusingUrl, run, Server } from "./fixture.js";
+import { BUN, eventually, FaultProxy, makeDirectory, refusingUrl, run, Server } from "./fixture.js";
 
 const root = fileURLToPath(new URL("../..", import.meta.url));
 const packages = join(root, "recipes/node_modules");
@@ -29,7 +29,7 @@ const tsc = (flags: string, files: string[]) =>
   );
 
 async function install(): Promise<void> {
-  // From a copy without scripts, because `prepare` would write the files that other tests are running.
+  // From a copy without scripts, because `prepack` would write the files that other tests are running.
   const copy = makeDirectory();
   const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
   writeFileSync(join(copy, "package.json"), JSON.stringify({ ...manifest, scripts: {} }));
@@ -58,52 +58,97 @@ async function compileExamples(): Promise<void> {
 await install();
 await compileExamples();
 
-test("examples of the page run", async (t) => {
+test("examples of the page run", async () => {
   assert.equal(await node("0.mjs"), "settling with token 1\n");
   assert.match(await node("3.mjs"), /^report for \S+T0[01]:15:00.000Z\n$/);
   await node("5.mjs");
-  const { child, readLine, exit } = server.spawnNode(t, [join(cwd, "4.mjs")]);
-  assert.equal(await readLine(), "scheduling");
-  child.kill("SIGTERM");
-  assert.deepEqual([(await exit).code, (await server.view("scheduler")).holders], [0, []]);
 });
 
 test("example rejects a late write", async () => {
-  assert.equal(await node("fencing.mjs"), "true\nfalse\n");
+  assert.equal(await node("late-write.mjs"), "995\n");
 });
 
 test("example ends the span of a wait at the grant, or with an error", async () => {
   assert.equal(await node("spans.mjs"), "tenure.wait traced UNSET\ntenure.wait traced ERROR\n");
 });
 
+test("package tells Turbopack not to copy the key of a local server into a build", () => {
+  for (const file of ["index.js", "index.mjs"]) {
+    const code = readFileSync(join(cwd, "node_modules/tenure/build/package", file), "utf8");
+    assert.ok(/existsSync\)?\(\s*\/\* turbopackIgnore: true \*\/\s*localFile/.test(code), file);
+  }
+});
+
+test("package has no script that npm would want to run at its installation", () => {
+  const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+  assert.doesNotMatch(Object.keys(scripts).join(), /install|prepare/);
+});
+
 test("types are complete, resolve in node10, and allow stubs", async () => {
   await tsc("--module commonjs --moduleResolution node10 --noEmit --skipDefaultLibCheck", ["stub.ts"]);
 });
 
-for (const recipe of ["express.mjs", "nest.js"]) {
-  test(`${recipe} keeps the lock of a running payment after SIGTERM`, async (t) => {
-    const [socketPath, name] = [join(cwd, `${recipe}.socket`), `account/${recipe}`];
-    const post = async () => {
-      const request = http.request({ socketPath, method: "POST", path: `/accounts/${recipe}/payments`, agent: false });
-      const [response] = await once(request.end(), "response");
-      return response.resume().statusCode;
-    };
-    const { child, readLine, exit } = server.spawnNode(t, [join(cwd, recipe)], { PORT: socketPath });
-    await eventually(() => existsSync(socketPath));
-    const running = post();
-    await eventually(async () => (await readLine()) === "paying");
-    const waiting = post();
-    await server.waitForQueue(name, 1);
+const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 
-    child.kill("SIGTERM");
-    assert.equal(await waiting, 503);
-    await server.waitForQueue(name, 0);
-    assert.equal(await server.client(t).tryLock(name), null);
+async function startService(t: TestContext, recipe: string, variables: NodeJS.ProcessEnv) {
+  const socketPath = join(makeDirectory(), "socket");
+  const service = server.spawnNode(t, [join(cwd, recipe)], { PORT: socketPath, ...variables });
+  const post = async (account: string) => {
+    const request = http.request({ socketPath, method: "POST", path: `/accounts/${account}/payments`, agent: false });
+    const [response] = await once(request.end(), "response");
+    return response.resume().statusCode;
+  };
+  const isListening = () => existsSync(socketPath);
+  await eventually(isListening);
+  return { ...service, post, isListening };
+}
 
-    child.stdin.end();
-    assert.ok((await running) < 300);
-    await exit;
-    assert.deepEqual((await server.view(name)).holders, []);
+for (const [recipe, success] of Object.entries({ "express.mjs": 200, "nest.js": 201 })) {
+  for (const signal of SIGNALS) {
+    test(`${recipe} finishes a running and a waiting payment after ${signal}`, async (t) => {
+      const name = `account/${recipe}-${signal}`;
+      const { child, readLine, exit, post, isListening } = await startService(t, recipe, { LOCK_WAIT_MS: "60000" });
+      const running = post(basename(name));
+      await eventually(async () => (await readLine()) === "paying");
+      const waiting = post(basename(name));
+      await server.waitForQueue(name, 1);
+      const { holders } = await server.view(name);
+
+      child.kill(signal);
+      await eventually(() => child.signalCode || !isListening());
+      // A launcher such as npm passes on a signal that the whole process group has already received.
+      child.kill(signal);
+      assert.equal(await server.client(t).tryLock(name), null);
+
+      child.stdin.end();
+      assert.deepEqual(await Promise.all([running, waiting]), [success, success]);
+      await exit;
+      assert.deepEqual((await server.view(name)).holders, []);
+      await assert.rejects(server.call(`sessions/${holders[0]?.session}`), /session_ended|not_found/);
+    });
+  }
+
+  test(`${recipe} takes its wait from a setting`, async (t) => {
+    const proxy = await FaultProxy.start(t, server);
+    await server.client(t).lock(`account/${recipe}`);
+    const { post } = await startService(t, recipe, { LOCK_WAIT_MS: "0", TENURE_URL: proxy.url });
+    assert.equal(await post(recipe), 409);
+    assert.equal(proxy.acquires[0]?.wait, 0);
+  });
+}
+
+for (const signal of SIGNALS) {
+  test(`candidate leaves the queue at ${signal}, and the leader frees its lock`, async (t) => {
+    const leader = server.spawnNode(t, [join(cwd, "4.mjs")]);
+    assert.equal(await leader.readLine(), "scheduling");
+    const candidate = server.spawnNode(t, [join(cwd, "4.mjs")]);
+    await server.waitForQueue("scheduler", 1);
+    for (const { child, exit } of [candidate, leader]) {
+      child.kill(signal);
+      assert.deepEqual(await exit, { code: 0, errors: "" });
+      assert.equal((await server.view("scheduler")).queue_length, 0);
+    }
+    assert.deepEqual((await server.view("scheduler")).holders, []);
   });
 }
 
@@ -129,8 +174,7 @@ describe("package loads once, outlasts a blocked loop, and lets the process exit
   }
 
   test("in Bun", async () => {
-    const bun = join(packages, `@oven/bun-linux-${process.arch === "x64" ? "x64-baseline" : "aarch64"}/bin/bun`);
-    assert.equal(await execute(bun, ["--no-install", "main.mjs"], { DO_NOT_TRACK: "1" }), "kept\n");
+    assert.equal(await execute(BUN, ["--no-install", "main.mjs"], { DO_NOT_TRACK: "1" }), "kept\n");
   });
 
   test("in Jest, with fake timers and a refused connection", async (t) => {
