@@ -63,6 +63,10 @@ func readCredentials(s *settings, addresses []*url.URL) (*credentials, error) {
 
 func (c *credentials) hasIdentityFiles() bool { return c.keyFile != "" || c.certFile != "" }
 
+func (c *credentials) hasCertificate() bool {
+	return c.certFile != "" || c.ownTLS != nil && (len(c.ownTLS.Certificates) > 0 || c.ownTLS.GetClientCertificate != nil)
+}
+
 // reload reads the key and the client certificate again.
 func (c *credentials) reload() *identity {
 	next := *c.reloadCertificate()

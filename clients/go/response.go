@@ -8,6 +8,7 @@ import (
 	"net"
 	"net/http"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -29,6 +30,12 @@ var (
 	errNoResponse = errors.New("no response in time from the server")
 	errMoved      = errors.New("the client has given up this connection, because another request to the server has failed")
 )
+
+const certificateRefused = "the server has probably refused the client certificate; check that TENURE_CERT " +
+	"(or WithTLS) is set, has not expired, and is from a CA that the server trusts"
+
+// certificateAlert matches text, because crypto/tls does not export the type of an alert that it has received.
+var certificateAlert = regexp.MustCompile(`remote error: tls: [a-z ]*(certificate|error decrypting)`)
 
 // rawResponse may or may not be from Tenure.
 type rawResponse struct {
@@ -118,6 +125,8 @@ func lacksJobs(err error) bool {
 }
 
 func isUntrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
+
+func isCertificateAlert(err error) bool { return certificateAlert.MatchString(err.Error()) }
 
 // isOtherService is false for the statuses of a proxy whose server is down.
 func isOtherService(err error) bool {

@@ -3,6 +3,7 @@ package tenure
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -146,6 +147,10 @@ func (t *transport) sendOn(ctx context.Context, r *route, c call, response wire.
 	if isKeyRefused(err) && t.replaceCredentials(r, used) {
 		return &failure{cause: err} // The next attempt has the new ones.
 	}
+	// Go sends no certificate if the server lists only other CAs. The server then asks for a key.
+	if isKeyUnknown(err) && used.key == "" && r.address.Scheme == "https" && t.credentials.hasCertificate() {
+		err = fmt.Errorf("%w; %s", err, certificateRefused)
+	}
 	if isFailure(err) {
 		err = fmt.Errorf("%s: %w", r.address, err)
 		t.updateAnswer(r.address, err)
@@ -181,9 +186,13 @@ func (t *transport) exchange(ctx context.Context, r *route, c call, key string) 
 	defer cancel()
 	// A caller's transport may report neither event. Then each request counts as sent.
 	var needsConnection, hasConnection atomic.Bool
+	var hasNewHandshake, hasResponse atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { needsConnection.Store(true) },
 		GotConn: func(httptrace.GotConnInfo) { hasConnection.Store(true) },
+
+		TLSHandshakeDone:     func(_ tls.ConnectionState, err error) { hasNewHandshake.Store(err == nil) },
+		GotFirstResponseByte: func() { hasResponse.Store(true) },
 	})
 	raw, err := isolate(ctx, func() (rawResponse, error) { return t.roundTrip(ctx, r, c, key) })
 	if err == nil {
@@ -192,6 +201,11 @@ func (t *transport) exchange(ctx context.Context, r *route, c call, key string) 
 	isUnsent := ctx.Err() == nil && needsConnection.Load() && !hasConnection.Load()
 	if errors.Is(err, errNoResponse) && r.ctx.Err() != nil {
 		err = errMoved
+	}
+	// With TLS 1.3, a server refuses a certificate after the client's handshake, and a reset can overtake its alert.
+	isClosedAfterHandshake := ctx.Err() == nil && hasNewHandshake.Load() && !hasResponse.Load()
+	if isCertificateAlert(err) || isClosedAfterHandshake && t.credentials.hasCertificate() {
+		err = fmt.Errorf("%s: %w", certificateRefused, err)
 	}
 	return raw, &failure{cause: err, mayHaveEffect: !isUnsent}
 }

@@ -86,16 +86,24 @@ func TestRetryDelayDoublesUpToASecond(t *testing.T) {
 
 // writeCertificate returns the files of a self-signed certificate for 127.0.0.1, and of its key.
 func writeCertificate(t *testing.T) (cert, key string) {
+	return issueCertificate(t, "test", time.Now().Add(time.Hour), nil)
+}
+
+// issueCertificate signs with the key of the issuer, or without an issuer with the new key.
+func issueCertificate(t *testing.T, name string, end time.Time, issuer *tls.Certificate) (cert, key string) {
 	private := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
 	template := &x509.Certificate{
 		SerialNumber: big.NewInt(1), IPAddresses: []net.IP{{127, 0, 0, 1}},
-		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
+		NotBefore: time.Now().Add(-time.Hour), NotAfter: end,
 	}
-	template.Subject.CommonName = "test"
+	template.Subject.CommonName = name
+	if issuer == nil {
+		issuer = &tls.Certificate{Leaf: template, PrivateKey: private}
+	}
 	write := func(kind string, der []byte) string {
 		return writeFile(t, string(pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der})))
 	}
-	der := must(x509.CreateCertificate(rand.Reader, template, template, &private.PublicKey, private))
+	der := must(x509.CreateCertificate(rand.Reader, template, issuer.Leaf, &private.PublicKey, issuer.PrivateKey))
 	return write("CERTIFICATE", der), write("PRIVATE KEY", must(x509.MarshalPKCS8PrivateKey(private)))
 }
 
@@ -123,6 +131,76 @@ func TestTLSVerifiesTheCertificateAndTheHostName(t *testing.T) {
 		go func() { result <- c.Lead(background, "a", nil) }()
 		expectError(t, receive(t, result), ErrUnavailable)
 	}
+}
+
+func attemptRead(c *Client) error {
+	return c.transport.send(background, call{path: "locks/a"}, &wire.LockView{})
+}
+
+func TestRefusedClientCertificateIsNamedAtEachAttempt(t *testing.T) {
+	ca, caKey := writeCertificate(t)
+	s := newSerialServer(t, "--tls-cert="+ca, "--tls-key="+caKey, "--client-ca="+ca)
+	issuer := must(tls.LoadX509KeyPair(ca, caKey))
+	t.Setenv("TENURE_CA", ca)
+	use := func(cert, key string) {
+		t.Setenv("TENURE_CERT", cert)
+		t.Setenv("TENURE_KEY", key)
+	}
+	expectNamed := func(c *Client) {
+		t.Helper()
+		for range 24 {
+			expectText(t, attemptRead(c), "TENURE_CERT")
+		}
+	}
+
+	use(issueCertificate(t, "expired", time.Now().Add(-time.Minute), &issuer))
+	expired := s.client(WithConnectTimeout(0))
+	expectNamed(expired)
+	eventually(t, "a call names the certificate", func() bool {
+		err := errorOf(expired.TryLock(background, "a"))
+		expectError(t, err, ErrUnavailable)
+		return strings.Contains(err.Error(), "TENURE_CERT")
+	})
+	expectNamed(s.client(WithTLS(&tls.Config{
+		RootCAs:      expired.transport.credentials.roots.Load(),
+		Certificates: []tls.Certificate{expired.transport.credentials.current.Load().certificate},
+	})))
+
+	use(writeCertificate(t)) // Its CA has the same name, and another key.
+	expectNamed(s.client())
+
+	// Go does not send a certificate whose CA the server has not listed.
+	use(issueCertificate(t, "other", time.Now().Add(time.Hour), nil))
+	expect(t, attemptRead(s.client()), nil)
+	t.Setenv("TENURE_API_KEY", "")
+	err := errorOf(s.client(WithAPIKey("")).TryLock(background, "a"))
+	expect(t, codeOf(err), "unauthenticated")
+	expectText(t, err, "TENURE_CERT")
+}
+
+func TestClosedConnectionPointsToTheClientCertificateOnlyIfOneWasSetOrRequired(t *testing.T) {
+	t.Parallel()
+	pair := []tls.Certificate{must(tls.LoadX509KeyPair(writeCertificate(t)))}
+	roots := x509.NewCertPool()
+	roots.AddCert(pair[0].Leaf)
+	isNamed := func(server *tls.Config, certificates []tls.Certificate) bool {
+		listener := must(net.Listen("tcp", "127.0.0.1:0"))
+		defer listener.Close()
+		go func() {
+			connection := must(listener.Accept())
+			defer connection.Close()
+			if server != nil && tls.Server(connection, server).Handshake() != nil {
+				io.Copy(io.Discard, connection) // A reset could overtake the alert.
+			}
+		}()
+		own := WithTLS(&tls.Config{RootCAs: roots, Certificates: certificates})
+		c := must(New(WithURL("https://"+listener.Addr().String()), own))
+		return strings.Contains(attemptRead(c).Error(), "TENURE_CERT")
+	}
+	expect(t, isNamed(&tls.Config{Certificates: pair}, pair), true)
+	expect(t, isNamed(&tls.Config{Certificates: pair}, nil), false)
+	expect(t, isNamed(nil, pair), false)
+	expect(t, isNamed(&tls.Config{Certificates: pair, ClientAuth: tls.RequireAnyClientCert}, nil), true)
 }
 
 func TestOnlyResponsesOfTenureAreBelieved(t *testing.T) {
