@@ -33,18 +33,15 @@ func runScript(t *testing.T, directory, script string, environment ...string) st
 // pageTests makes a test of each example after the first. The module in recipes runs the recipes.
 func pageTests() string {
 	source := `package main
-		import ("context"; "errors"; "log"; "net/http"; "testing"; "time")
+		import ("context"; "errors"; "log"; "testing"; "time")
 		import ("tenure.invalid/tenure"; "tenure.invalid/tenure/tenuretest")
-		var report, schedule, transfer = settle, settle, settle
+		var report, transfer = settle, settle
 		func settle(ctx context.Context, _ *tenure.Grant) error { return ctx.Err() }
 		func work(context.Context, uint64) error { return nil }
-		func trace(base http.RoundTripper) http.RoundTripper { return base }
 		func run(t *testing.T, example func(context.Context, *tenure.Client) error) {
-			ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second) // ends the example that follows leaders
-			defer cancel()
 			locks, _ := tenure.New()
 			defer locks.Close()
-			if err := example(ctx, locks); err != nil && !errors.Is(err, context.DeadlineExceeded) { t.Fatal(err) }
+			if err := example(context.Background(), locks); err != nil { t.Fatal(err) }
 		}
 	`
 	const test = "func Test%d(t *testing.T) {" +

@@ -36,6 +36,8 @@ func TestMain(m *testing.M) {
 		err = serve(must(tenure.New()), reportingListener{listener}, work)
 	case "gocron":
 		err = schedule(must(tenure.New()), interval, work)
+	case "leader":
+		fmt.Println("lead:", lead(must(tenure.New()), work))
 	default:
 		m.Run()
 	}
@@ -44,14 +46,14 @@ func TestMain(m *testing.M) {
 	}
 }
 
-// work ignores its context, like a blocking call, until the test closes its input.
+// work ignores its context, like a blocking call, until the test closes its input. Then it obeys the context.
 func work(ctx context.Context, grant *tenure.Grant) error {
 	fmt.Println("working")
 	stop := context.AfterFunc(ctx, func() { fmt.Println("stopping") })
 	defer stop()
 	must(io.ReadAll(os.Stdin))
 	fmt.Println("valid:", grant.IsValid())
-	return nil
+	return ctx.Err()
 }
 
 type reportingListener struct{ net.Listener }
@@ -61,16 +63,29 @@ func (l reportingListener) Close() error {
 	return l.Listener.Close()
 }
 
-func TestPaymentKeepsItsLockThroughSIGTERM(t *testing.T) {
+func withEachSignal(t *testing.T, test func(t *testing.T, signal os.Signal, url string)) {
 	t.Parallel()
-	_, url := startServer(t)
-	service := startRecipe(t, "http", url)
-	address, first := service.await("listening at "), make(chan int, 1)
-	go func() { first <- postPayment(address) }()
-	service.await("working")
-	expect(t, postPayment(address), http.StatusConflict)
-	service.terminateDuringWork(url, "account/1")
-	expect(t, <-first, http.StatusNoContent)
+	for _, signal := range []os.Signal{syscall.SIGTERM, syscall.SIGINT} {
+		t.Run(signal.String(), func(t *testing.T) {
+			t.Parallel()
+			_, url := startServer(t)
+			test(t, signal, url)
+		})
+	}
+}
+
+func TestPaymentFinishesUnderItsLockAfterASignal(t *testing.T) {
+	withEachSignal(t, func(t *testing.T, signal os.Signal, url string) {
+		service := startRecipe(t, "http", url)
+		address, first := service.await("listening at "), make(chan int, 1)
+		go func() { first <- postPayment(address) }()
+		service.await("working")
+		expect(t, postPayment(address), http.StatusConflict)
+		service.stopDuringWork(signal, url, "account/1")
+		expect(t, service.Wait(), nil)
+		expect(t, <-first, http.StatusNoContent)
+		expectFree(t, url, "account/1")
+	})
 }
 
 func TestPaymentWithoutAServerIs503(t *testing.T) {
@@ -81,12 +96,26 @@ func TestPaymentWithoutAServerIs503(t *testing.T) {
 	expect(t, postPayment(startRecipe(t, "http", url).await("listening at ")), http.StatusServiceUnavailable)
 }
 
-func TestScheduledJobKeepsItsLockThroughSIGTERM(t *testing.T) {
-	t.Parallel()
-	_, url := startServer(t)
-	service := startRecipe(t, "gocron", url)
-	service.await("working")
-	service.terminateDuringWork(url, "report")
+func TestScheduledJobKeepsItsLockUntilItHasStoppedAfterASignal(t *testing.T) {
+	withEachSignal(t, func(t *testing.T, signal os.Signal, url string) {
+		service := startRecipe(t, "gocron", url)
+		service.await("working")
+		service.stopDuringWork(signal, url, "report")
+		service.await("report: context canceled")
+		expect(t, service.Wait(), nil)
+		expectFree(t, url, "report")
+	})
+}
+
+func TestLeaderResignsAtASignal(t *testing.T) {
+	withEachSignal(t, func(t *testing.T, signal os.Signal, url string) {
+		service := startRecipe(t, "leader", url)
+		service.await("working")
+		service.stopDuringWork(signal, url, "scheduler")
+		service.await("lead: context canceled")
+		expect(t, service.Wait(), nil)
+		expectFree(t, url, "scheduler")
+	})
 }
 
 func TestThreeSchedulersRunAJobOncePerInterval(t *testing.T) {
@@ -107,7 +136,7 @@ func TestThreeSchedulersRunAJobOncePerInterval(t *testing.T) {
 
 func TestPageHasTheseRecipes(t *testing.T) {
 	page := string(must(os.ReadFile("../../../docs/program/go.md")))
-	for _, file := range []string{"http.go", "gocron.go", "fencing.go", "tracing.go"} {
+	for _, file := range []string{"http.go", "gocron.go", "leader.go", "fencing.go", "tracing.go"} {
 		_, function, _ := strings.Cut(string(must(os.ReadFile(file))), "\nfunc ")
 		if !strings.Contains(page, "```go\nfunc "+function+"```") {
 			t.Errorf("docs/program/go.md differs from %s", file)
@@ -156,18 +185,22 @@ func (p *process) await(text string) string {
 	return ""
 }
 
-// terminateDuringWork checks that the lock is held until the work ends, and is free when the process has exited.
-func (p *process) terminateDuringWork(url, name string) {
+// stopDuringWork checks that the lock is held until the work ends.
+func (p *process) stopDuringWork(signal os.Signal, url, name string) {
 	rival := must(tenure.New(tenure.WithURLs(url), tenure.WithAPIKey(key)))
 	defer rival.Close()
-	expect(p.t, p.Process.Signal(syscall.SIGTERM), nil)
+	expect(p.t, p.Process.Signal(signal), nil)
 	p.await("stopping")
 	_, err := rival.Lock(context.Background(), name, tenure.WithWait(2*interval))
 	expect(p.t, errors.Is(err, tenure.ErrHeld), true)
 	p.input.Close()
 	expect(p.t, p.await("valid: "), "true")
-	expect(p.t, p.Wait(), nil)
-	expect(p.t, must(rival.TryLock(context.Background(), name)).Unlock(), nil)
+}
+
+func expectFree(t *testing.T, url, name string) {
+	rival := must(tenure.New(tenure.WithURLs(url), tenure.WithAPIKey(key)))
+	defer rival.Close()
+	expect(t, must(rival.TryLock(context.Background(), name)).Unlock(), nil)
 }
 
 func postPayment(address string) int {
