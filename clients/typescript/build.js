@@ -3,7 +3,7 @@
 import { execFileSync, execSync } from "node:child_process";
 import { copyFileSync, cpSync, existsSync, mkdirSync, rmSync, writeFileSync } from "node:fs";
 
-// `npm pack` does not install the tools.
+// npm does not install the tools of a folder that another project depends on.
 if (!existsSync("node_modules/esbuild")) {
   execSync("npm ci --prefix . --include=dev --ignore-scripts --no-audit --no-fund", { stdio: "inherit" });
 }

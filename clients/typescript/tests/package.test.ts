@@ -29,7 +29,7 @@ const tsc = (flags: string, files: string[]) =>
   );
 
 async function install(): Promise<void> {
-  // From a copy without scripts, because `prepack` would write the files that other tests are running.
+  // From a copy without scripts, because `prepare` would write the files that other tests are running.
   const copy = makeDirectory();
   const manifest = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
   writeFileSync(join(copy, "package.json"), JSON.stringify({ ...manifest, scripts: {} }));
@@ -77,11 +77,6 @@ test("package tells Turbopack not to copy the key of a local server into a build
     const code = readFileSync(join(cwd, "node_modules/tenure/build/package", file), "utf8");
     assert.ok(/existsSync\)?\(\s*\/\* turbopackIgnore: true \*\/\s*localFile/.test(code), file);
   }
-});
-
-test("package has no script that npm would want to run at its installation", () => {
-  const { scripts } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
-  assert.doesNotMatch(Object.keys(scripts).join(), /install|prepare/);
 });
 
 test("types are complete, resolve in node10, and allow stubs", async () => {
