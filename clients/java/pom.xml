@@ -4,7 +4,7 @@
 
   <groupId>tenure</groupId>
   <artifactId>tenure-client</artifactId>
-  <version>0.5.0</version>
+  <version>0.6.0</version>
   <name>Tenure client</name>
   <description>Distributed locks with fencing tokens.</description>
   <licenses>
@@ -152,6 +152,17 @@
             <configuration>
               <file>${project.build.directory}/relocations/0.4.0.pom</file>
               <pomFile>${project.build.directory}/relocations/0.4.0.pom</pomFile>
+            </configuration>
+          </execution>
+          <execution>
+            <id>relocate-0.5.0</id>
+            <phase>install</phase>
+            <goals>
+              <goal>install-file</goal>
+            </goals>
+            <configuration>
+              <file>${project.build.directory}/relocations/0.5.0.pom</file>
+              <pomFile>${project.build.directory}/relocations/0.5.0.pom</pomFile>
             </configuration>
           </execution>
         </executions>

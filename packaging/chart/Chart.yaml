@@ -1,6 +1,6 @@
 apiVersion: v2
 name: tenure
 description: A distributed lock service, as three or five nodes or as servers over a database
-version: 0.5.0
-appVersion: 0.5.0
+version: 0.6.0
+appVersion: 0.6.0
 kubeVersion: ">=1.32.0-0"
