@@ -210,6 +210,8 @@ impl Acquisition {
         // Without a limit for the wait, the time for retries begins anew with each request.
         let began = self.wait.map_or_else(|| client.now(), |_| self.began);
         let mut state = RetryState::new(began, self.wait, client.options.retry);
+        state.may_leave_parts =
+            self.body.request_id.is_none() && lock_names(&self.body).count() > 1;
         let deadline = client.deadline(self.began, self.wait);
         let outcome =
             client.until(deadline, self.send(body, session.as_deref(), &pending, &mut state)).await;
@@ -331,6 +333,7 @@ pub(super) fn take_over_with(
             };
             let call = HandOver { name: names[0].clone(), body };
             let mut state = RetryState::new(client.now(), wait, client.options.retry);
+            state.may_leave_parts = names.len() > 1;
             let answer = client.wait_for_answer(call, &mut state, |_, _| {}).await;
             let outcome = answer.map(|(answer, sent)| attempts::with_validity(answer, sent));
             let session = give_up_at.session().cloned();
@@ -348,6 +351,7 @@ pub(super) fn take_over_with(
                     }
                     new_ids += 1;
                 }
+                Some(Denied::Finished(..)) if callers_id.is_some() => return Err(failure),
                 // A finished hand-over means that the grant which it made has ended, too.
                 Some(Denied::Finished(..) | Denied::SessionEnded(_)) => {
                     return Err(Denied::Lost(LossReason::Unknown).into());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure::api::ActionName;
 use tenure::{Code, ConnectError, Error, Grant, LossReason, State, Tenure, Whose, WriteError};
 
-use crate::world::{KEY, Server, soon, until, watch};
+use crate::world::{KEY, Server, soon, until, wait_until, watch};
 
 #[tokio::test]
 async fn a_request_whose_answer_was_lost_on_the_network_is_granted_once() {
@@ -23,6 +23,22 @@ async fn a_request_whose_answer_was_lost_on_the_network_is_granted_once() {
     grant.release().await.unwrap();
     let seen = tenure.why("a").await.unwrap();
     assert_eq!((seen.holders.len(), seen.history.len()), (0, 1));
+}
+
+#[tokio::test]
+async fn the_rest_of_an_unseen_grant_is_cancelled_after_one_lock_is_broken() {
+    let server = Server::start_over("memory:");
+    // No comparison comes in time to end that rest.
+    let tenure = server.connect().session_ttl(Duration::from_secs(3600)).connect().await.unwrap();
+    let other = server.direct_client().await;
+    server.proxy.lose_answers_to("/acquire", usize::MAX);
+    let acquiring = tokio::spawn(async move { tenure.locks(["a", "b"]).acquire().await });
+    // The second attempt begins after the first one is complete.
+    wait_until(async || server.proxy.answers_to_lose() < usize::MAX - 1).await;
+    other.admin().break_grant("b", Whose::Anyone, "a test").await.unwrap();
+    server.proxy.lose_answers_to("", 0);
+    let _grant = soon(acquiring).await.unwrap().unwrap();
+    assert_eq!(other.why("b").await.unwrap().holders.len(), 1);
 }
 
 #[tokio::test]

@@ -23,6 +23,8 @@ pub(crate) struct RetryState {
     backoff: Backoff,
     pub(crate) was_queued: bool,
     pub(crate) may_have_happened: bool,
+    /// Whether the request has several locks, and no other process knows its ID.
+    pub(crate) may_leave_parts: bool,
     /// Whether a proxy has responded, which may have replaced the server's response.
     met_proxy: bool,
     /// Why the request has to wait, and when the server last said so.
@@ -67,6 +69,7 @@ impl RetryState {
             backoff: Backoff::default(),
             was_queued: false,
             may_have_happened: false,
+            may_leave_parts: false,
             met_proxy: false,
             held: None,
             queued_at: None,
@@ -144,6 +147,9 @@ impl RetryState {
                 | Denied::AlreadyHeld(_)
                 | Denied::CapacityMismatch(_),
             ) => !self.may_have_happened,
+            // Over a database, one lock of a grant whose response was lost can end alone. The server must keep the others,
+            // because it cannot tell that the client lacks the grant.
+            Some(Denied::Finished(..) | Denied::Lost(_)) => !self.may_leave_parts,
             Some(_) => true,
             // The last attempt was not looked at, so its failure says nothing about earlier ones.
             None => !self.was_queued && !self.may_have_happened && !self.met_proxy,
