@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tenure::config::default_note;
 use tenure::{AcquireError, Attempt, Error, Grant, Held, SessionEnd, Tenure, Wanted};
 use tenure_api::{
-    AcquireRequest, Code, Grant as ApiGrant, Mode as ModeName, Seconds, Wanted as WantedOfMany,
+    AcquireRequest, Grant as ApiGrant, Mode as ModeName, Seconds, Wanted as WantedOfMany,
 };
 use tenure_core::{LockName, Note, Permits, RequestId, Weight};
 
@@ -162,12 +162,6 @@ async fn wait_for<G>(
                 tokio::time::sleep(NEW_SESSION_DELAY.min(wait_left().unwrap_or(Duration::MAX)))
                     .await;
             }
-            // Another command with the same ID has just got its grant, which the caller finds.
-            Err(AcquireError::Other(Error::Refused(refusal)))
-                if refusal.code == Code::RequestIdReused =>
-            {
-                tokio::time::sleep(shared_id::POLL_INTERVAL).await;
-            }
             Err(AcquireError::TimedOut(held)) if options.wait == WaitLimit::None => {
                 return Err(
                     options.conflict_or_silence(conflict_failure(names, &held, options), out)
@@ -212,9 +206,9 @@ pub(crate) async fn acquire_for_user(
         true => tenure.raw().acquire_any(body(names, ttl, options), wait).await,
         false => tenure.raw().acquire_through_session(body(names, ttl, options), wait).await,
     };
+    let waiting = wait_for(send, names, options, out);
     tokio::select! {
-        acquired = wait_for(send, names, options, out) => acquired,
-        found = shared_id::wait_for_grant(tenure, names, options.request_id.as_ref()) => found,
+        acquired = shared_id::share(tenure, names, options.request_id.as_ref(), waiting) => acquired,
         never = report_wait(tenure, names, options.mode, &options.note, out) => match never {},
         signal = signals.next_fatal() => Err(Failure::silent(Exit::signalled(signal))),
     }

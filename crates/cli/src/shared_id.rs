@@ -12,7 +12,7 @@ use crate::failure::{Exit, Failure};
 use crate::lease::raw_calls;
 
 /// How often a waiting command looks for the grant of another one with its ID.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A grant on the command line, in place of its lease.
 #[derive(Args, Debug)]
@@ -56,21 +56,30 @@ pub(crate) async fn find(
     without_grant
 }
 
-/// Ends when another command with this ID has got a lock or has cancelled the ID, so that a job does not wait for itself.
-pub(crate) async fn wait_for_grant(
+/// The result of `waiting`, unless another command with this ID gets a lock or ends the ID. So a job does not wait for itself.
+pub(crate) async fn share(
     tenure: &Tenure,
     names: &[LockName],
     id: Option<&RequestId>,
+    waiting: impl Future<Output = Result<Grant, Failure>>,
 ) -> Result<Grant, Failure> {
-    let Some(id) = id else { return std::future::pending().await };
-    loop {
-        tokio::time::sleep(POLL_INTERVAL).await;
-        match find(tenure, names, id).await {
-            Ok(Some(grant)) => return Ok(grant),
-            Err(error) if has_ended(&error) => return Err(failure(error)),
-            // The waiting request reports an outage.
-            Ok(None) | Err(_) => {}
+    let Some(id) = id else { return waiting.await };
+    let result_of_id = async || match find(tenure, names, id).await {
+        Err(error) if has_ended(&error) => Some(Err(failure(error))),
+        // The waiting request reports an outage.
+        found => found.ok()?.map(Ok),
+    };
+    let poll = async {
+        loop {
+            tokio::time::sleep(POLL_INTERVAL).await;
+            if let Some(result) = result_of_id().await {
+                return result;
+            }
         }
+    };
+    tokio::select! {
+        own = waiting => if own.is_ok() { own } else { result_of_id().await.unwrap_or(own) },
+        other = poll => other,
     }
 }
 

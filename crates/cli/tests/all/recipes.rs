@@ -200,6 +200,42 @@ fn waiting_first_job_ends_with_the_grant_or_the_last_job_of_its_pipeline() {
 }
 
 #[test]
+fn grant_after_the_last_job_is_given_back_without_a_false_alarm() {
+    let [_, _, first, _, last, ..] = ci_recipes();
+    with_pipeline_key(|server| {
+        let job = |pipeline| Machine::of_pipeline(server, pipeline);
+        job(1).run(&first);
+        let waiting = Process::start(&mut job(2).shell(&first));
+        server.await_waiters("deploy/production", 1);
+        job(2).run(&last);
+        job(1).run(&last);
+        let done = waiting.end();
+        assert!(done.code == 75 && !done.stderr.contains("expired"), "{}", done.stderr);
+        eventually("the lock is free", || holders(server, "deploy/production") == 0);
+    });
+}
+
+#[test]
+fn copies_of_a_first_job_share_one_environment() {
+    let [first, last] = ["acquire --any", "release --any"].map(ci_recipe);
+    with_pipeline_key(|server| {
+        let job = |pipeline| Machine::of_pipeline(server, pipeline);
+        for number in 1..=3 {
+            job(number).run(&first);
+        }
+        let one = Process::start(&mut job(4).shell(&first));
+        server.await_waiters("staging/2", 1);
+        let copy = Process::start(&mut job(4).shell(&first));
+        server.await_waiters("staging/2", 2);
+        job(2).run(&last);
+        assert_eq!(one.end().stdout, "staging/2\n");
+        job(1).run(&last);
+        assert_eq!(copy.end().stdout, "staging/2\n");
+        eventually("the other one is free", || holders(server, "staging/1") == 0);
+    });
+}
+
+#[test]
 fn repeated_freeze_or_pause_is_extended_and_can_be_ended() {
     let server = Server::start();
     let machine = Machine::new(&server, "laptop");

@@ -13,12 +13,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::{BoxFuture, select_all};
-use tenure_api::{AcquireRequest, Code, Mode, Wanted};
-use tenure_core::{LockName, PoolRequest, lease_key};
+use tenure_api::{AcquireRequest, Code, FindRequest, Mode, Wanted};
+use tenure_core::{LockName, PoolRequest, RequestId, lease_key};
 use tenure_runtime::Moment;
 
 use super::acquire::{Granted, Lifetime, NO_WAIT, acquire, acquire_with};
-use super::calls::GetInfo;
+use super::calls::{Find, GetInfo};
 use super::retry::Backoff;
 use super::retry::rule::RetryRule;
 use super::{Client, Denied, Failure, interim};
@@ -39,10 +39,14 @@ pub(crate) fn acquire_any(
     lifetime: Lifetime,
     wait: Option<Duration>,
 ) -> Acquiring {
-    if body.request_id.is_some() {
+    if let Some(id) = body.request_id.clone() {
         let member =
             acquire_any(client.clone(), interim::in_session(&body), Lifetime::Interim, wait);
-        return Box::pin(async { interim::hand_over(client, member.await?, body).await });
+        return Box::pin(async move {
+            let member = member.await?;
+            reject_used_id(&client, &body, &id).await?;
+            interim::hand_over(client, member, body).await
+        });
     }
     let members = match members_of(&body) {
         Ok(members) => members,
@@ -211,6 +215,22 @@ impl PoolCall {
         // It is still the request that has waited.
         Ok(Granted { number: granted.number, ..completed })
     }
+}
+
+/// A server knows an ID only for each lock, and another call with it may have got another member during the wait.
+async fn reject_used_id(
+    client: &Arc<Client>,
+    body: &AcquireRequest,
+    id: &RequestId,
+) -> Result<(), Failure> {
+    for name in members_of(body).map_err(Failure::Refused)? {
+        let find = Find { name, body: FindRequest { request_id: id.clone() } };
+        if client.retry(&find, RetryRule::DuringOutage).await.is_ok() {
+            let why = "another call with this request ID holds a member of the pool";
+            return Err(Failure::Refused(Refusal::new(Code::RequestIdReused, why)));
+        }
+    }
+    Ok(())
 }
 
 /// The members, if the request makes sense for a pool.
