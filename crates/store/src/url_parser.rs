@@ -8,6 +8,7 @@ mod translation;
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::net::Ipv6Addr;
 use std::str::FromStr;
 
 use percent_encoding::percent_decode_str;
@@ -238,8 +239,11 @@ fn read_host(text: &str) -> Result<(String, Option<u16>), BadUrl> {
         let why = "must not contain a `=` (write options after a `?`)".into();
         return Err(BadUrl::Part { part: "the host", why });
     }
-    if host.contains(':') && host.contains("%40") {
-        let why = "must follow the password after an `@`, not after `%40`".into();
+    let is_ipv6 = host.split('%').next().is_some_and(|it| it.parse::<Ipv6Addr>().is_ok());
+    if host.contains(':') && (host.contains("%40") || !is_ipv6 && !host.starts_with(['[', '%'])) {
+        let why =
+            "must follow the password after an `@`, which must not be left out or written as `%40`"
+                .into();
         return Err(BadUrl::Part { part: "the host", why });
     }
     let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);

@@ -194,6 +194,7 @@ fn a_secret_in_the_wrong_setting_is_not_printed() {
         ("serve --check --config=", "wrong.toml", "`keys`: invalid type: string, expected"),
         ("serve --check --store=", "postgres:/app:hush@db/app", "`://`"),
         ("serve --check --store=", "postgres://app:hush%40db:5432/app", "`@`"),
+        ("serve --check --store=", "postgres://app:hushdb:5432/app", "`@`"),
         ("serve --check --store=", "postgres://db/app&password=hush", "`?`"),
         ("serve --check --store=", "postgres://db/app;Password=hush", "`?`"),
         ("serve --check --store=", "postgres://db/app?sslmode=require;Password=hush", "`?`"),
