@@ -87,7 +87,8 @@ class Project:
     def start(self, *command: str, descriptors: Sequence[int] = ()) -> None:
         """Starts a program, in a process group of its own so that its workers can be ended with it."""
         process = subprocess.Popen(
-            end_with_parent(command, signal.SIGQUIT),
+            # A background job of a shell ignores SIGINT, and its children would inherit that.
+            end_with_parent(["env", "--default-signal=INT", *command], signal.SIGQUIT),
             cwd=self.directory,
             env={**os.environ, **self.variables},
             stdin=subprocess.DEVNULL,
