@@ -120,9 +120,7 @@ func rejectOnlyFalsified(t *testing.T, cases []falsification) {
 	for _, test := range cases {
 		t.Run(test.name, func(t *testing.T) {
 			for expected, extra := range []call{test.correct, test.falsified} {
-				calls := append(slices.Clone(test.others), extra, at(1000, inspect, holders()))
-				slices.SortStableFunc(calls, func(a, b call) int { return int(a.Sent - b.Sent) })
-				violations, err := check(partitions(calls), nil, t.TempDir(), time.Minute)
+				violations, err := check(partitions(withCall(test.others, extra)), nil, t.TempDir(), time.Minute)
 				if err != nil || len(violations) != expected {
 					t.Errorf("expected %d violations, got %q, %v", expected, violations, err)
 				}

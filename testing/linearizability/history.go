@@ -19,9 +19,13 @@ type call struct {
 	Client, Node      int
 	Sent, Ended       int64
 	Operation, Answer variant
+	// The response says nothing certain about the state during the call.
+	hasUncheckedState bool
+	// The response shows the end of a session, whose grants are removed later.
+	endsOnlySession bool
 }
 
-// An event is a fault or a change of the leader. Only pictures use it.
+// An event is a fault, a change of the leader, or the kind of storage.
 type event struct {
 	At    int64
 	Event json.RawMessage

@@ -16,6 +16,8 @@ type request struct {
 	isReleased bool
 	// The first response that shows that it has ended, or nil.
 	endSeen *call
+	// The same for its session, over a database.
+	sessionEndSeen *call
 }
 
 // lockRequests are all requests for one lock.
@@ -131,7 +133,11 @@ func (r *request) addOutcome(c call) {
 	r.isReleased = r.isReleased || kind == "Release" && answer.kind == "Done"
 	showsEnd := answer.kind == "Done" || answer.kind == "Lost" ||
 		answer.Code == "timed_out" || answer.Code == "request_finished"
-	if showsEnd && (r.endSeen == nil || c.Ended < r.endSeen.Ended) {
-		r.endSeen = &c
+	seen := &r.endSeen
+	if c.endsOnlySession {
+		seen = &r.sessionEndSeen
+	}
+	if showsEnd && (*seen == nil || c.Ended < (*seen).Ended) {
+		*seen = &c
 	}
 }

@@ -30,16 +30,22 @@ func grantSteps(r *request, last int64) []step[lock] {
 		verb, from = "release", r.givenUpAt
 	}
 	finish := step[lock]{from, last, fmt.Sprintf("%s %d", verb, r.token), r.firstSeen, end(r)}
-	if r.endSeen == nil {
+	endSeen := r.endSeen
+	// The grant can outlast its session, but the session must not end too early.
+	if r.sessionEndSeen != nil && r.sessionEndSeen.Ended < from {
+		endSeen = r.sessionEndSeen
+	}
+	if endSeen == nil {
 		return []step[lock]{begin, finish}
 	}
-	finish.to, finish.evidence = r.endSeen.Ended, *r.endSeen
-	return []step[lock]{begin, finish, during(*r.endSeen, fmt.Sprintf("%d has ended", r.token), hasEnded(r))}
+	finish.to, finish.evidence = endSeen.Ended, *endSeen
+	return []step[lock]{begin, finish, during(*endSeen, fmt.Sprintf("%d has ended", r.token), hasEnded(r))}
 }
 
 // lockObservation returns what a response says about the state of the lock, if anything.
 func lockObservation(c call, requests *lockRequests) (step[lock], bool) {
 	switch r, answer := requests.of(c), c.Answer; {
+	case c.hasUncheckedState:
 	case answer.kind == "Holders":
 		return during(c, fmt.Sprintf("holders are %v", answer.Holders), hasHolders(answer.Holders, requests.byName)), true
 	case answer.kind == "Delivered":

@@ -47,5 +47,8 @@ func checkFile(path string, timeout time.Duration) ([]string, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
+	if limits := findDatabase(h.events); limits != nil {
+		h.calls = limits.weaken(h.calls)
+	}
 	return check(partitions(h.calls), h.events, filepath.Dir(path), timeout)
 }

@@ -28,6 +28,7 @@ func rowPartition(name string, calls []call, last int64) partition {
 	steps := writeSteps(calls, last)
 	for _, c := range calls {
 		switch answer := c.Answer; {
+		case c.hasUncheckedState:
 		case answer.kind == "Found" || answer.Code == "not_found":
 			found := row{answer.Revision, answer.Value}
 			steps = append(steps, during(c, "read "+found.String(), func(r row) (row, bool) { return r, r == found }))

@@ -64,7 +64,8 @@ usage: cargo xtask COMMAND
   redis-port [--all]        test the Redis port: commands, faults, and four lock libraries, or all that the manual lists
   conformance [PART]        test under faults: python, rust, go, typescript, java, command-line; `suite --all` tests the scenarios
   conformance DRIVER...     test another client, by the command of its driver
-  linearizability [--all]   test the checker of histories; --all also runs it on real nodes, with and without injected bugs
+  linearizability [--all]   test the checker of histories, also on real nodes; --all adds more faults, and injected bugs
+  database-faults [--all]   inject faults into PostgreSQL and MariaDB under real servers; --all into six databases, 100 times
   compatibility [--all] [PART...]
                             run the last release's drivers and tests with the present server and libraries; needs the git history;
                             --all adds its slow tests, the Rust interface, output, data, mixed clusters and earlier releases
@@ -98,7 +99,7 @@ usage: cargo xtask COMMAND
   bench --idle [--quick]    compare a cycle alone and beside 5,000 idle holders, on the built-in storage and over PostgreSQL
   soak [--short] [--setup NAME] [--names N] [--program PATH] ...
                             let shared servers grow old, check that holders keep their locks, and draw curves; see `--help`
-  torture [--histories N] [--fault NAME] [--kills N] [--power-cuts N] ...
+  torture [--histories N] [--fault NAME] [--database NAME] [--kills N] [--power-cuts N] ...
                             inject faults into real nodes and check the guarantees; `--help` lists all options
 ";
 
@@ -137,6 +138,7 @@ fn main() -> ExitCode {
         ["demo", rest @ ..] => demo::run(&root(), rest),
         ["bench", rest @ ..] => bench::run(&root(), rest),
         ["linearizability", rest @ ..] => torture::check_linearizability(&root(), rest),
+        ["database-faults", rest @ ..] => torture::check_databases(&root(), rest),
         ["soak", rest @ ..] => soak::run(&root(), rest),
         ["torture", rest @ ..] => torture::run(&root(), rest),
         _ => Err(USAGE.to_owned()),

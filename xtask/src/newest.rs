@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use tempfile::TempDir;
 use tenure_test_databases::{Database, Running, ServerError, mysql};
 
 use crate::clusters::{self, Row};
@@ -92,10 +93,7 @@ fn check(names: &[&str]) -> Result<String, String> {
     let mut rows = String::new();
     for database in chosen {
         eprintln!("testing {}", database.title);
-        // Not below the home directory: PostgreSQL runs as another user than root.
-        let prefix = tempfile::tempdir().map_err(|error| error.to_string())?;
-        let programs = install(database, prefix.path())?;
-        let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default());
+        let (_installation, path) = install_first_on_path(database.name)?;
         let mut test = Command::new(std::env::current_exe().map_err(|error| error.to_string())?);
         let output = test.args([INSTALLED, database.name]).env("PATH", path).output();
         let output = output.map_err(|error| error.to_string())?;
@@ -106,6 +104,14 @@ fn check(names: &[&str]) -> Result<String, String> {
     }
     print!("{rows}");
     Ok(rows)
+}
+
+/// Installs a database into a temporary directory. Returns that, and a search path that begins with its programs.
+pub(crate) fn install_first_on_path(name: &str) -> Result<(TempDir, String), String> {
+    // Not below the home directory: PostgreSQL runs as another user than root.
+    let prefix = tempfile::tempdir().map_err(|error| error.to_string())?;
+    let programs = install(find(name)?, prefix.path())?;
+    Ok((prefix, format!("{}:{}", programs.display(), std::env::var("PATH").unwrap_or_default())))
 }
 
 /// Starts the database from the search path, tests it, and prints its row of the table.

@@ -127,7 +127,7 @@ pub(crate) fn processors() -> usize {
 pub(crate) fn sources(directory: &str, folder: &str) -> String {
     let more = match (directory, folder) {
         ("crates/cli", "tests") => {
-            " docs/learn docs/operate docs/program docs/reference docs/use packaging/tenure.toml testing/linearizability"
+            " docs/learn docs/operate docs/program docs/reference docs/use packaging/tenure.toml"
         }
         ("crates/database", "tests") => " docs/design/time-budget.md",
         ("crates/store", "src") => " docs/design/store.md",

@@ -3,9 +3,12 @@
 use std::path::Path;
 use std::process::Command;
 
+use tempfile::TempDir;
+use tenure_test_databases::Database;
+
 use crate::step::{cargo, program_path, run_command, shell};
-use crate::tools::{self, GO, MICROMAMBA, SHELLCHECK, Tool};
-use crate::{Outcome, rust_tests};
+use crate::tools::{self, GO, LIBSECCOMP, MICROMAMBA, SHELLCHECK, Tool};
+use crate::{Outcome, newest, rust_tests, turn};
 
 /// What gives each node a network of its own.
 pub(crate) const NETWORK_TOOLS: &[Tool] =
@@ -28,24 +31,81 @@ const INJECTED_BUGS: [(&str, &str); 5] = [
     ("MixesSessions", "pause"),
 ];
 
+/// What the short check over databases needs.
+pub(crate) const DATABASE_TOOLS: &[Tool] =
+    &[GO, LIBSECCOMP, Tool::Database("mysql"), Tool::Database("postgres")];
+/// The databases of the full check, and the number of histories over each.
+const DATABASES: [(&str, usize); 6] = [
+    ("postgres", 30),
+    ("mariadb", 30),
+    ("mysql", 10),
+    ("etcd", 10),
+    ("zookeeper", 10),
+    ("redis", 10),
+];
+/// More than a check over one database uses, so that no two turns share a seed.
+const SEEDS_PER_TURN: usize = 100;
+
 /// Passes all arguments to `tenure-torture`, also `--help`.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
-    tools::provide(&[GO])?;
+    tools::provide(&[GO, LIBSECCOMP])?;
     let build = ["build", "--locked", "--release", "--package", "tenure-torture"];
     let with_server = ["--package", "tenure-cli", "--bin", "tenure", "--bin", "tenure-torture"];
     let has_option = |option: &str| arguments.iter().any(|argument| argument.starts_with(option));
     let needs_no_server = has_option("--program") || has_option("--help");
     let server: &[&str] = if needs_no_server { &[] } else { &with_server };
     run_command(cargo(root, &[build.as_slice(), server].concat()))?;
-    if !has_option("--loopback") && !has_option("--help") {
-        tools::provide(&[NETWORK_TOOLS, CLOCK_AND_DISK_TOOLS].concat())?;
-    }
     let mut torture = Command::new(program_path("release", "tenure-torture"));
     torture.args(arguments).current_dir(root);
+    let words = arguments.iter().flat_map(|argument| argument.split('='));
+    let database = words.skip_while(|word| *word != "--database").nth(1);
+    if database.is_none() && !has_option("--loopback") && !has_option("--help") {
+        tools::provide(&[NETWORK_TOOLS, CLOCK_AND_DISK_TOOLS].concat())?;
+    }
+    let _installation = database.map(|name| install_database(name, &mut torture)).transpose()?;
     run_command(torture)
 }
 
-/// Checks the Go program that checks histories. With `--all`, also runs it on real nodes with and without bugs.
+/// Injects each fault once into PostgreSQL and MariaDB, under the debug build. With `--all`, many times into each database.
+pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
+    let seed = format!("--seed={}", turn::current(root)? * SEEDS_PER_TURN);
+    match arguments {
+        [] => {
+            tools::provide(DATABASE_TOOLS)?;
+            rust_tests::build_program(root)?;
+            ["postgres", "mariadb"].into_iter().try_for_each(|database| {
+                let size = "--histories=6 --side-by-side=2 --seconds=15 --holders=20";
+                run_command(debug_run(root, &format!("--database={database} {seed} {size}")))
+            })
+        }
+        ["--all"] => DATABASES.into_iter().try_for_each(|(database, histories)| {
+            let histories = format!("--histories={histories}");
+            run(
+                root,
+                &["--database", database, &seed, &histories, "--seconds=30", "--side-by-side=2"],
+            )
+        }),
+        _ => Err("usage: cargo xtask database-faults [--all]".to_owned()),
+    }
+}
+
+/// Returns the directory of a temporary installation. `tenure-torture` itself rejects an unknown name.
+fn install_database(name: &str, torture: &mut Command) -> Result<Option<TempDir>, String> {
+    let debian = match name {
+        "mysql" => {
+            tools::provide(&[MICROMAMBA])?;
+            let (installation, path) = newest::install_first_on_path(name)?;
+            torture.env("PATH", path);
+            return Ok(Some(installation));
+        }
+        "mariadb" => "mysql",
+        _ => name,
+    };
+    let known = Database::named(debian).map(|database| Tool::Database(database.name));
+    tools::provide(known.as_slice()).map(|()| None)
+}
+
+/// Checks the Go program that checks histories, and runs it on one history of real nodes. With `--all` on more, and with bugs.
 pub(crate) fn check_linearizability(root: &Path, arguments: &[&str]) -> Outcome {
     if !matches!(arguments, [] | ["--all"]) {
         return Err("usage: cargo xtask linearizability [--all]".to_owned());
@@ -53,11 +113,12 @@ pub(crate) fn check_linearizability(root: &Path, arguments: &[&str]) -> Outcome 
     tools::provide(&[GO, MICROMAMBA, SHELLCHECK])?;
     let check = "shellcheck check ../../clients/go/staticcheck && ./check";
     run_command(shell(&root.join("testing/linearizability"), check))?;
+    rust_tests::build_program(root)?;
+    run_command(debug_run(root, "--loopback --nodes=3 --fault=kill-leader --seconds=16"))?;
     if arguments.is_empty() {
         return Ok(());
     }
     tools::provide(NETWORK_TOOLS)?;
-    rust_tests::build_program(root)?;
     run_command(short_run(root, "--fault=pause --fault=cut-leader --histories=2 --seconds=20"))?;
     INJECTED_BUGS.iter().try_for_each(|(bug, fault)| {
         let options = format!("--injected-bug={bug} --fault={fault} --seconds=15 --histories=20");
@@ -75,6 +136,13 @@ pub(crate) fn with_old_program(root: &Path, old: &Path) -> Outcome {
         short_run(root, "--fault=kill-leader --fault=kill-all --histories=2 --seconds=20");
     torture.arg("--old-program").arg(old);
     run_command(torture)
+}
+
+/// A run of the debug build that needs no namespaces.
+fn debug_run(root: &Path, options: &str) -> Command {
+    let mut torture = Command::new(program_path("debug", "tenure-torture"));
+    torture.args(options.split(' ')).current_dir(root);
+    torture
 }
 
 /// Three nodes of the debug build. A user namespace replaces the rights of root.

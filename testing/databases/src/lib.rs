@@ -10,6 +10,8 @@ pub mod cassandra;
 mod catalogue;
 mod clusters;
 mod database;
+#[cfg(feature = "syscalls")]
+pub mod disk;
 pub mod etcd;
 mod install;
 pub mod mariadb;
@@ -23,6 +25,8 @@ pub mod proxy;
 pub mod redis;
 pub mod relay;
 mod scratch;
+#[cfg(feature = "syscalls")]
+pub mod syscalls;
 pub mod tenure;
 pub mod zookeeper;
 

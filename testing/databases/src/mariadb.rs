@@ -24,6 +24,9 @@ pub(crate) const DATABASE: Database = Database {
     },
 };
 
+/// The setting for a server whose disk can hang. In a file system in memory, it would write its log without system calls.
+pub const WITHOUT_MAPPED_LOG: &str = "--loose-innodb-log-file-mmap=OFF";
+
 /// The user that runs the server when it is started by root.
 const USER: &str = "mysql";
 /// Time limit for the port of a killed server to become free.

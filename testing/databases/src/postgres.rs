@@ -38,8 +38,8 @@ const FOLLOW_MAX: Duration = Duration::from_secs(60);
 
 /// A server.
 pub struct Postgres {
-    /// Its process. Use [`Postgres::kill`] to end it: the server has child processes that live a little longer, and a
-    /// normal stop waits for all clients.
+    /// Its process. Use [`Postgres::kill`], [`Postgres::stop`] and [`Postgres::pause`], which also cover its child
+    /// processes.
     pub server: Server,
     /// Its loopback port for clients.
     pub port: u16,
@@ -126,13 +126,35 @@ impl Postgres {
 
     /// Kills the server, and waits until all its processes are gone.
     pub fn kill(&self) -> Result<(), ServerError> {
-        let note = self.server.directory().join("data/postmaster.pid");
-        let note = std::fs::read_to_string(note).unwrap_or_default();
-        let children = children_of(note.lines().next().unwrap_or_default());
+        let children = self.children();
         self.server.kill()?;
+        // They would end by themselves, but not while they wait for the disk.
+        signal("KILL", &children)?;
         wait_until("waiting for the processes of a killed server", GONE_MAX, || {
-            children.iter().all(|child| !child.exists())
+            children.iter().all(|child| !Path::new("/proc").join(child).exists())
         })
+    }
+
+    /// Stops the server as its service does, without waiting for its clients.
+    pub fn stop(&self) -> Result<(), ServerError> {
+        signal("INT", &Vec::from_iter(self.server.process_id().map(|id| id.to_string())))?;
+        self.server.stop()
+    }
+
+    /// Freezes all processes of the server.
+    pub fn pause(&self) -> Result<(), ServerError> {
+        self.server.pause()?;
+        signal("STOP", &self.children())
+    }
+
+    /// Resumes a frozen server.
+    pub fn resume(&self) -> Result<(), ServerError> {
+        signal("CONT", &self.children())?;
+        self.server.resume()
+    }
+
+    fn children(&self) -> Vec<String> {
+        self.server.process_id().map(|id| children_of(&id.to_string())).unwrap_or_default()
     }
 
     /// Starts the server with its existing data after it was killed, and waits until it accepts clients.
@@ -272,16 +294,22 @@ fn program(name: &str) -> PathBuf {
     newest.unwrap_or_else(|| name.into())
 }
 
-/// The `/proc` directories of the child processes.
-fn children_of(process: &str) -> Vec<PathBuf> {
-    let all = std::fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.path());
-    let is_child = |child: &PathBuf| {
-        let status = std::fs::read_to_string(child.join("stat")).unwrap_or_default();
+/// The ids of the child processes.
+fn children_of(process: &str) -> Vec<String> {
+    let all = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let is_child = |child: &std::fs::DirEntry| {
+        let status = std::fs::read_to_string(child.path().join("stat")).unwrap_or_default();
         // After the name in parentheses come the state and the parent's id.
         let parent = status.rsplit(") ").next().and_then(|rest| rest.split(' ').nth(1));
         parent == Some(process)
     };
-    all.filter(is_child).collect()
+    all.filter(is_child).filter_map(|child| child.file_name().into_string().ok()).collect()
+}
+
+/// Sends a signal to those of the processes that still exist.
+fn signal(name: &str, processes: &[String]) -> Result<(), ServerError> {
+    run(Command::new("sh").args(["-c", r#"kill -s "$0" "$@" || true"#, name]).args(processes))
+        .map(drop)
 }
 
 /// Whether its programs exist.

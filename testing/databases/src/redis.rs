@@ -1,15 +1,16 @@
 //! Redis: one server, a master with a replica and sentinels, or a cluster of three masters with a replica each.
 
+use std::convert::identity;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::net::{Ipv4Addr, TcpStream};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use crate::database::{Database, Running};
 use crate::install::{missing, needed};
-use crate::ports::free_port;
+use crate::ports::{free_port, loopback};
 use crate::process::{Server, ServerError, wait_until};
 
 /// Debian packages. Sentinels use the same program.
@@ -92,14 +93,20 @@ pub struct SentinelGroup {
 impl SentinelGroup {
     /// Starts them, and waits until the replica follows and each sentinel knows the others.
     pub fn start() -> Result<Self, ServerError> {
+        Self::start_routed(identity)
+    }
+
+    /// Like [`Self::start`]. `route` returns the address that the sentinels announce for a master that listens at an address.
+    pub fn start_routed(route: impl FnOnce(SocketAddr) -> SocketAddr) -> Result<Self, ServerError> {
         let master = Redis::start(&[])?;
-        let of_master = format!("127.0.0.1 {}", master.port);
+        let announced_port = route(loopback(master.port)).port();
+        let of_master = format!("127.0.0.1 {announced_port}");
         let replica = Redis::start(&[("replicaof", &of_master)])?;
         wait_until("waiting for the replica", AGREE_MAX, || {
             let info = replica.ask(&["INFO", "replication"]).unwrap_or_default();
             info.contains("master_link_status:up")
         })?;
-        let sentinels = (0..3).map(|_| sentinel(master.port)).collect::<Result<Vec<_>, _>>()?;
+        let sentinels = (0..3).map(|_| sentinel(announced_port)).collect::<Result<Vec<_>, _>>()?;
         let all_known = |sentinel: &Redis| {
             let info = sentinel.ask(&["INFO", "sentinel"]).unwrap_or_default();
             info.contains("slaves=1,sentinels=3")

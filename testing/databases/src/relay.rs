@@ -36,15 +36,12 @@ struct State {
 impl Relay {
     /// Starts a relay to a server.
     pub fn start(server: SocketAddr) -> Self {
-        let state = Arc::<Mutex<State>>::default();
-        let shared = state.clone();
-        let proxy = Proxy::with_handlers(move || {
-            let number = lock(&shared).add_connection();
-            let shared = shared.clone();
-            move |flow: &Flow| forward(flow, number, shared.clone())
-        });
-        proxy.lead_to(Some(server));
-        Relay { address: proxy.address, state, _proxy: proxy }
+        Self::with_state(server, Arc::default())
+    }
+
+    /// Starts a relay to another server. The faults of either relay apply to the connections of both.
+    pub fn start_beside(&self, server: SocketAddr) -> Self {
+        Self::with_state(server, self.state.clone())
     }
 
     /// Drops all further bytes of the open connections.
@@ -52,7 +49,8 @@ impl Relay {
         lock(&self.state).is_silent.fill(true);
     }
 
-    /// Silences connections when a request contains this text. The request does not arrive.
+    /// Silences connections when a request contains this text, as every request does if it is empty. The request does not
+    /// arrive.
     pub fn silence_at(&self, text: &str, which: Silenced) {
         lock(&self.state).trigger = Some((text.to_owned(), which));
     }
@@ -65,6 +63,17 @@ impl Relay {
     /// Delays each further response, on all connections.
     pub fn delay_responses(&self, delay: Duration) {
         lock(&self.state).delay = delay;
+    }
+
+    fn with_state(server: SocketAddr, state: Arc<Mutex<State>>) -> Self {
+        let shared = state.clone();
+        let proxy = Proxy::with_handlers(move || {
+            let number = lock(&shared).add_connection();
+            let shared = shared.clone();
+            move |flow: &Flow| forward(flow, number, shared.clone())
+        });
+        proxy.lead_to(Some(server));
+        Relay { address: proxy.address, state, _proxy: proxy }
     }
 }
 
@@ -84,7 +93,9 @@ impl State {
         if direction == Direction::Responses {
             return (!self.is_silent[connection]).then_some(self.delay);
         }
-        let is_in_chunk = |text: &str| chunk.windows(text.len()).any(|it| it == text.as_bytes());
+        let is_in_chunk = |text: &str| {
+            text.is_empty() || chunk.windows(text.len()).any(|it| it == text.as_bytes())
+        };
         match self.trigger.take_if(|(text, _)| is_in_chunk(text)) {
             Some((_, Silenced::One)) => self.is_silent[connection] = true,
             Some((_, Silenced::All)) => self.is_silent.fill(true),

@@ -75,16 +75,22 @@ impl ZooKeeper {
         };
         let members = ports.iter().enumerate().map(member).collect::<Result<Vec<_>, _>>()?;
         let zookeeper = ZooKeeper { members };
+        zookeeper.start_again()?;
+        Ok(zookeeper)
+    }
+
+    /// Starts all members after they were stopped or killed, and waits until they accept clients.
+    pub fn start_again(&self) -> Result<(), ServerError> {
         // A single member of an ensemble does not serve clients, so all are started before waiting for one.
-        for member in &zookeeper.members {
+        for member in &self.members {
             member.server.start(|| true)?;
         }
-        for member in &zookeeper.members {
+        for member in &self.members {
             wait_until("waiting for the ensemble", AGREE_MAX, || member.mode().is_some()).map_err(
                 |_| ServerError::new("it does not accept clients", member.server.log_tail()),
             )?;
         }
-        Ok(zookeeper)
+        Ok(())
     }
 
     /// Starts a server that also accepts TLS, with a certificate and its key in PEM; returns the TLS port, too. The

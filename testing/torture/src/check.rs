@@ -8,7 +8,9 @@ mod grants;
 mod minority;
 mod queue;
 mod rows;
+mod service;
 mod session_wait;
+mod tokens;
 mod violation;
 
 use crate::history::{Answer, Call, Event, History, Operation, Span, Subject, TimedEvent};
@@ -18,13 +20,19 @@ pub use violation::Violation;
 /// Returns all violations in a history.
 pub fn find_violations(history: &History) -> Vec<Violation> {
     let grants = Grants::of(history);
-    let mut violations = queue::places(&grants);
+    let mut violations = tokens::repetitions(history);
+    violations.extend(queue::places(history, &grants));
     violations.extend(queue::served_in_the_end(&grants));
     violations.extend(feed::violations(history, &grants));
     violations.extend(queue::wake_ups(history));
-    violations.extend(session_wait::missing_updates(history, &grants));
+    if history.database().is_none() {
+        // It must know which of two cursors is later.
+        violations.extend(session_wait::missing_updates(history, &grants));
+    }
     violations.extend(rows::updates(history));
     violations.extend(rows::numbers(history));
+    violations.extend(rows::skipped_ids(history));
+    violations.extend(service::failures(history));
     violations.extend(minority::answers(history));
     violations.extend(invalid_responses(history));
     violations
@@ -54,7 +62,7 @@ pub struct Counts {
     pub expired: usize,
     /// Grants to clients that had waited in a queue.
     pub contended: usize,
-    /// Grants that the wait of a session delivered.
+    /// Grants that the wait of a session delivered. Over a database, where it delivers none, the ends of waits that it reported.
     pub delivered: usize,
     /// Calls that were rejected with 503, or could not connect.
     pub refused: usize,
@@ -62,6 +70,8 @@ pub struct Counts {
     pub unknown: usize,
     /// Proofs of faults that clients do not notice.
     pub effects: usize,
+    /// Faults of a database that holders had to outlast.
+    pub covered: usize,
     /// Whether every reader of the feed got `resync`. Then it is unknown whether the feed was complete.
     pub unread: bool,
     /// For each killed node, the time until the first grant of a request that was sent after it.
@@ -76,7 +86,7 @@ impl Counts {
         let count = |is: fn(&Answer) -> bool| {
             history.calls.iter().filter(|call| !is_wait(call) && is(&call.answer)).count()
         };
-        let changes = feed::changes(history);
+        let changes = feed::most_changes(history);
         let ended = |word| changes.iter().filter(|change| change.action == word).count();
         let contended = changes.iter().filter(|change| {
             matches!(&change.subject, Subject::Lock { waited, .. } if waited.0 > 0)
@@ -84,15 +94,21 @@ impl Counts {
         });
         let events =
             |is: fn(&Event) -> bool| history.events.iter().filter(|noted| is(&noted.event)).count();
+        let is_over_database = history.database().is_some();
+        let delivered = |call: &Call| match &call.answer {
+            Answer::Updates(updates) if is_over_database => updates.changed.len(),
+            _ => call.delivered().len(),
+        };
         Counts {
             grants_per_second: grants_per_second(history),
             leaders: events(|event| matches!(event, Event::Leader { .. })).saturating_sub(1),
             expired: ended("expired"),
             contended: contended.count(),
-            delivered: history.calls.iter().map(|call| call.delivered().len()).sum(),
+            delivered: history.calls.iter().map(delivered).sum(),
             refused: count(|a| matches!(a, Answer::Unavailable { .. } | Answer::Unsent)),
             unknown: count(|a| matches!(a, Answer::Unknown { .. })),
             effects: events(|event| matches!(event, Event::Effect { .. })),
+            covered: service::covered_faults(history),
             unread: feed::all_have_gaps(history),
             recoveries: recoveries(history),
         }

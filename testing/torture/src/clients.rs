@@ -46,6 +46,8 @@ struct Client {
     rng: fastrand::Rng,
     request_count: u32,
     shared: Arc<SharedState>,
+    /// The only node that it calls, if it does not call all.
+    only_node: Option<u64>,
 }
 
 /// State that all clients share.
@@ -65,15 +67,14 @@ pub(crate) struct Clients {
 }
 
 impl Clients {
-    /// Starts all clients.
-    pub(crate) fn start(runtime: &Handle, http: &Arc<HttpClient>, seed: u64) -> Self {
+    /// Starts all clients. The readers of the feed begin after `cursor`.
+    pub(crate) fn start(runtime: &Handle, http: &Arc<HttpClient>, seed: u64, cursor: &str) -> Self {
         let shared = Arc::new(SharedState::default());
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut number = 0;
         let mut next = || {
             number += 1;
-            let (http, shared, rng) = (http.clone(), shared.clone(), rng.fork());
-            Client { number, http, rng, request_count: 0, shared }
+            Client::new(number, http, &shared, rng.fork())
         };
         let mut writing: Vec<_> =
             (0..LOCK_CLIENTS).map(|_| runtime.spawn(next().take_locks())).collect();
@@ -81,31 +82,25 @@ impl Clients {
         writing.extend((0..ROW_CLIENTS).map(|_| runtime.spawn(next().write_rows())));
         writing.push(runtime.spawn(next().observe()));
         writing.push(runtime.spawn(next().create_rows()));
-        let reading = (0..FEED_CLIENTS).map(|_| runtime.spawn(next().read_changes())).collect();
+        let read = |_| runtime.spawn(next().read_changes(cursor.to_owned()));
+        let reading = (0..FEED_CLIENTS).map(read).collect();
         Clients { shared, http: http.clone(), writing, reading }
     }
 
-    /// Waits until all clients have finished. Then each lock is requested once more, and the readers read to the end of
-    /// the feed.
+    /// Waits until all clients have finished. Then each lock is requested once more at each node, and the readers read to
+    /// the end of the feed.
     pub(crate) async fn finish(self) {
         self.shared.over.store(true, Ordering::Relaxed);
         for client in self.writing {
             client.await.expect("a client does not panic");
         }
-        let last = |number, lock| {
-            let (http, shared, rng) =
-                (self.http.clone(), self.shared.clone(), fastrand::Rng::new());
-            tokio::spawn(
-                Client { number, http, rng, request_count: 0, shared }.take_once_more(lock),
-            )
-        };
-        let lasts: Vec<_> =
-            (0..LOCKS).zip(100..).map(|(lock, number)| last(number, lock)).collect();
+        let client = |number| Client::new(number, &self.http, &self.shared, fastrand::Rng::new());
+        let last = |(lock, number)| tokio::spawn(client(number).take_at_each_node(lock));
+        let lasts = Vec::from_iter((0..LOCKS).zip(100..).map(last));
         for last in lasts {
             last.await.expect("a client does not panic");
         }
-        let (http, shared, rng) = (self.http.clone(), self.shared.clone(), fastrand::Rng::new());
-        Client { number: 99, http, rng, request_count: 0, shared }.write_the_last_row().await;
+        client(99).write_the_last_row().await;
         for reader in self.reading {
             reader.await.expect("a reader does not panic");
         }
@@ -113,6 +108,16 @@ impl Clients {
 }
 
 impl Client {
+    fn new(
+        number: u32,
+        http: &Arc<HttpClient>,
+        shared: &Arc<SharedState>,
+        rng: fastrand::Rng,
+    ) -> Self {
+        let http = http.clone();
+        Client { number, http, rng, request_count: 0, shared: shared.clone(), only_node: None }
+    }
+
     fn is_over(&self) -> bool {
         self.shared.over.load(Ordering::Relaxed)
     }
@@ -125,7 +130,7 @@ impl Client {
 
     fn any_node(&mut self) -> u64 {
         let nodes = self.http.nodes();
-        nodes[self.rng.usize(..nodes.len())]
+        self.only_node.unwrap_or_else(|| nodes[self.rng.usize(..nodes.len())])
     }
 
     async fn call_any_node(&mut self, operation: Operation) -> Answer {
@@ -140,8 +145,7 @@ impl Client {
 
     /// The same client, for calls that run beside its others. They must need no request id.
     fn fork(&mut self) -> Client {
-        let (http, shared, rng) = (self.http.clone(), self.shared.clone(), self.rng.fork());
-        Client { number: self.number, http, rng, request_count: 0, shared }
+        Client::new(self.number, &self.http, &self.shared, self.rng.fork())
     }
 
     /// Repeats a call at random nodes until its outcome is known. The call must be safe to repeat.

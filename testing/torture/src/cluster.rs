@@ -1,4 +1,5 @@
-//! The cluster under test: real nodes on one machine, set up as an operator would.
+//! The cluster under test: real nodes on one machine, set up as an operator would. Over a database, the nodes are servers that
+//! share it.
 
 pub(crate) mod disk;
 pub(crate) mod network;
@@ -15,6 +16,7 @@ use serde_json::{Value, json};
 use tenure_test_databases::tenure;
 use tokio::runtime::Handle;
 
+use crate::database::{Database, DatabaseKind};
 use crate::error::Error;
 use crate::history::Event;
 use crate::http_client::HttpClient;
@@ -51,14 +53,19 @@ pub(crate) struct Site {
     pub(crate) other_clocks: bool,
     /// Whether there is a proxy between clients and nodes.
     pub(crate) proxied: bool,
+    /// `None`: the built-in storage.
+    pub(crate) database: Option<DatabaseKind>,
+    /// Whether there are relays between the servers and the database.
+    pub(crate) relayed: bool,
 }
 
 /// All nodes, and how to reach them.
-#[derive(Debug)]
 pub(crate) struct Cluster {
     site: Site,
     network: Option<Network>,
     pub(crate) nodes: BTreeMap<u64, Node>,
+    /// After the nodes, so that it ends later.
+    pub(crate) database: Option<Arc<Database>>,
     /// The highest node id so far.
     last: u64,
     pub(crate) proxies: Option<Proxies>,
@@ -71,9 +78,12 @@ impl Cluster {
     pub(crate) fn start(site: Site, count: u64, runtime: Handle) -> Result<Self, Error> {
         let network = if site.apart { Some(Network::build()?) } else { None };
         let proxies = site.proxied.then(Proxies::default);
+        let database = site.database.map(|kind| Database::start(kind, site.relayed));
+        let database = database.transpose()?.map(Arc::new);
         let http = Arc::new(HttpClient::new(Vec::new()));
         let nodes = BTreeMap::new();
-        let mut cluster = Cluster { site, network, nodes, last: 0, proxies, http, runtime };
+        let mut cluster =
+            Cluster { site, network, nodes, database, last: 0, proxies, http, runtime };
         for _ in 0..count {
             cluster.prepare()?;
         }
@@ -94,6 +104,10 @@ impl Cluster {
         let number = self.last;
         let disk = Disk::make(self.site.disks, self.site.work.join(format!("node-{number}")))?;
         let mut node = Node::new(disk)?;
+        match &self.database {
+            Some(database) => node.server.set_flag("--store", &database.url),
+            None => node.use_disk(),
+        }
         if let Some(network) = &mut self.network {
             network.connect(number)?;
             let host = Network::address(number);
@@ -122,9 +136,10 @@ impl Cluster {
         command.envs(self.site.injected_bug.iter().map(|bug| ("TENURE_INJECTED_BUG", bug)));
         let peers = Vec::from_iter(self.nodes.iter().map(|(number, node)| (*number, node.peer)));
         let node = self.nodes.get_mut(&number).expect("it was prepared");
-        node.server
-            .join(number, node.peer, &peers)
-            .map_err(|error| Error::new("a secret", error))?;
+        if self.database.is_none() {
+            let joined = node.server.join(number, node.peer, &peers);
+            joined.map_err(|error| Error::new("a secret", error))?;
+        }
         node.start(command)
     }
 
@@ -263,6 +278,21 @@ impl Cluster {
                 tokio::time::sleep(LEADER_POLL_INTERVAL).await;
             }
         });
+    }
+
+    /// Records each alert `TenureWritesLost` as a violation, because no fault of a database loses an acknowledged write.
+    pub(crate) fn record_alerts(&self) -> Result<(), Error> {
+        for node in self.nodes.values() {
+            let log =
+                std::fs::read(&node.server.log).map_err(|error| Error::new("a log", error))?;
+            for line in
+                String::from_utf8_lossy(&log).lines().filter(|it| it.contains("writes_lost"))
+            {
+                let what = line.to_owned();
+                self.http.recorder.event(Event::Unexpected { promise: "G14".to_owned(), what });
+            }
+        }
+        Ok(())
     }
 
     /// Runs a future on the runtime of the clients.

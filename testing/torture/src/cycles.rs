@@ -83,6 +83,7 @@ pub fn run(
     let runtime = Runtime::new().map_err(|error| Error::new("a runtime", error))?;
     let kind = if crash == Crash::Kill { Kind::Folder } else { Kind::Cuttable };
     let mut node = Node::new(Disk::make(kind, work.join("node-1"))?)?;
+    node.use_disk();
     let http = Arc::new(HttpClient::new(vec![(1, format!("http://{}", node.server.address))]));
     let client = |number| CheckingClient { number, ..CheckingClient::default() };
     let mut clients: Vec<CheckingClient> = (0..CLIENTS).map(client).collect();

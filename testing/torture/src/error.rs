@@ -2,6 +2,8 @@
 
 use std::process::{Command, Stdio};
 
+use tenure_test_databases::ServerError;
+
 /// The test could not do something. This says nothing about the server.
 #[derive(Debug, thiserror::Error)]
 #[error("{doing}: {why}")]
@@ -14,6 +16,12 @@ impl Error {
     /// `doing` is what was tried, `why` is the reason for the failure.
     pub fn new(doing: impl Into<String>, why: impl ToString) -> Self {
         Error { doing: doing.into(), why: why.to_string() }
+    }
+}
+
+impl From<ServerError> for Error {
+    fn from(error: ServerError) -> Self {
+        Error::new("the database", error)
     }
 }
 

@@ -1,12 +1,15 @@
 //! The faults that can be injected.
 
+mod database;
 mod inject;
 
 use clap::ValueEnum;
 use serde::{Deserialize, Serialize};
 
+use crate::cluster::Cluster;
 use crate::cluster::disk::Kind;
-pub(crate) use inject::{finish_upgrade, inject};
+use crate::error::Error;
+pub(crate) use inject::finish_upgrade;
 
 /// A kind of fault. Each history has one kind, several times.
 #[derive(
@@ -50,6 +53,18 @@ pub enum Fault {
     Members,
     /// Delay each sync of the leader by 0.1 to 3 s
     SlowDisk,
+    /// Stop the database normally and start it again
+    DbRestart,
+    /// Kill the database and start it again
+    DbKill,
+    /// Let the database's disk hang, then kill the database; servers may be paused or killed, too
+    DbHang,
+    /// Freeze the database for up to 4 s
+    DbStall,
+    /// Let one or all connections to the database fall silent
+    DbSilence,
+    /// Any fault of the database, for up to 12 s; servers may be paused or killed, too
+    DbMixed,
 }
 
 impl Fault {
@@ -63,27 +78,55 @@ impl Fault {
         self.to_possible_value().expect("no fault is hidden").get_name().to_owned()
     }
 
-    /// Whether the nodes can share a network and a disk.
-    pub fn works_on_loopback(self) -> bool {
-        matches!(
-            self,
-            Fault::KillOne
-                | Fault::KillLeader
-                | Fault::KillAll
-                | Fault::Pause
-                | Fault::PauseOthers
-                | Fault::Proxy
-        )
+    /// Whether it is a fault of a database, and not of the built-in storage.
+    pub fn is_of_database(self) -> bool {
+        self.comes_alone() || matches!(self, Fault::DbHang | Fault::DbMixed)
     }
 
-    /// The smallest cluster for this fault.
+    /// Whether it is a fault of a database that the guarantee "One fault" names. Nothing else fails meanwhile.
+    pub fn comes_alone(self) -> bool {
+        matches!(self, Fault::DbRestart | Fault::DbKill | Fault::DbStall | Fault::DbSilence)
+    }
+
+    /// Whether the nodes can share a network and a disk.
+    pub fn works_on_loopback(self) -> bool {
+        self.is_of_database()
+            || matches!(
+                self,
+                Fault::KillOne
+                    | Fault::KillLeader
+                    | Fault::KillAll
+                    | Fault::Pause
+                    | Fault::PauseOthers
+                    | Fault::Proxy
+            )
+    }
+
+    /// The fewest nodes or servers for this fault.
     pub fn nodes_min(self) -> u64 {
-        if self == Fault::Ring { 5 } else { 3 }
+        match self {
+            Fault::Ring => 5,
+            _ if self.is_of_database() => 1,
+            _ => 3,
+        }
     }
 
     /// Whether clients are not expected to notice the fault. Then the history needs another proof that it took effect.
     pub fn is_silent(self) -> bool {
-        matches!(self, Fault::Clock | Fault::Damage | Fault::Members | Fault::DiskFull)
+        matches!(
+            self,
+            Fault::Clock | Fault::Damage | Fault::Members | Fault::DiskFull | Fault::DbHang
+        )
+    }
+
+    /// Injects the fault once, and repairs it.
+    pub(crate) fn inject(
+        self,
+        cluster: &mut Cluster,
+        rng: &mut fastrand::Rng,
+    ) -> Result<(), Error> {
+        let inject = if self.is_of_database() { database::inject } else { inject::inject };
+        inject(self, cluster, rng)
     }
 
     pub(crate) fn disks(self) -> Kind {

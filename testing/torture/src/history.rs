@@ -17,7 +17,9 @@ use serde::{Deserialize, Serialize};
 pub struct Moment(pub u64);
 
 /// A duration in microseconds.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
+)]
 #[serde(transparent)]
 pub struct Span(pub u64);
 
@@ -125,7 +127,7 @@ pub struct LostGrant {
 }
 
 /// The content of a row.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Row {
     /// The value of a counter, which each write increments.
     pub count: u64,
@@ -196,7 +198,7 @@ pub struct Change {
 }
 
 /// What a change is about.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the text of a variant tells of its fields")]
 pub enum Subject {
     /// A lock: the token of the grant if there is one, and its note, which is the request id.
@@ -209,10 +211,18 @@ pub enum Subject {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[allow(missing_docs, reason = "the text of a variant tells of its fields")]
 pub enum Event {
+    /// The nodes are servers over a database.
+    Database(DatabaseLimits),
     /// A fault begins. Until [`Event::Healed`] the cluster may reject requests.
     Fault { what: String },
+    /// The database and the servers run again. `is_single`: the guarantee "One fault" names this kind of fault, and nothing else has failed.
+    Repaired { is_single: bool },
     /// The fault is over.
     Healed,
+    /// The library has told a holder with default settings to stop.
+    HolderStopped { lock: String, why: String },
+    /// The library has failed or needed more than a second to acquire a new lock at this node, since `asked`.
+    NewLockLate { node: u64, asked: Moment, error: Option<String> },
     /// Clients reach this node, but it cannot reach a majority…
     Isolated { node: u64 },
     /// …and from now on it may reach one again.
@@ -229,6 +239,15 @@ pub enum Event {
     FaultsEnded,
     /// Something that must not happen in a working cluster, as observed by the fault injection.
     Unexpected { promise: String, what: String },
+}
+
+/// Where the guarantees over one kind of database are weaker than over the others.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DatabaseLimits {
+    /// The holders of a lock and the content of a row can be read as they were earlier.
+    pub has_stale_reads: bool,
+    /// After a restart, tables skip IDs, and readers of the feed get `resync`.
+    pub restart_is_failover: bool,
 }
 
 /// An event with its time.
@@ -254,6 +273,16 @@ pub struct History {
 pub struct Recorder {
     begun: Instant,
     history: Mutex<History>,
+}
+
+impl History {
+    /// `None`: the nodes have the built-in storage.
+    pub fn database(&self) -> Option<DatabaseLimits> {
+        self.events.iter().find_map(|noted| match noted.event {
+            Event::Database(limits) => Some(limits),
+            _ => None,
+        })
+    }
 }
 
 impl Recorder {
@@ -306,6 +335,15 @@ impl Call {
         match &self.answer {
             Answer::Updates(updates) => &updates.granted,
             _ => &[],
+        }
+    }
+}
+
+impl Subject {
+    /// The name of the lock, or the key of the row. The clients never use one text for both.
+    pub fn name(&self) -> &str {
+        match self {
+            Subject::Lock { name, .. } | Subject::Row { key: name, .. } => name,
         }
     }
 }

@@ -52,6 +52,11 @@ impl HttpClient {
         self.nodes.read().iter().map(|(node, _)| *node).collect()
     }
 
+    /// The same with their URLs.
+    pub(crate) fn urls(&self) -> Vec<(u64, String)> {
+        self.nodes.read().clone()
+    }
+
     /// Replaces the nodes that clients use.
     pub(crate) fn set_nodes(&self, nodes: Vec<(u64, String)>) {
         *self.nodes.write() = nodes;

@@ -16,7 +16,8 @@ const BROKEN: u8 = 1;
 const FAILED: u8 = 2;
 
 fn main() -> ExitCode {
-    let options = Options::parse();
+    let mut options = Options::parse();
+    options.loopback |= options.database.is_some();
     match run(&options) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::from(BROKEN),
@@ -50,6 +51,12 @@ fn program(options: &Options) -> Result<PathBuf, Error> {
     found.map_err(|error| Error::new("the program `tenure`", error))
 }
 
+fn default_holders(seed: u64) -> u32 {
+    // From 100 sessions on, a server writes keep-alives in rounds.
+    const COUNTS: [u32; 5] = [200, 10, 40, 120, 20];
+    COUNTS[(seed % COUNTS.len() as u64) as usize]
+}
+
 /// Runs one history in this process. It ends early when its standard input is closed.
 fn one(options: &Options, program: PathBuf, work: &Path) -> Result<bool, Error> {
     std::thread::spawn(|| {
@@ -68,6 +75,8 @@ fn one(options: &Options, program: PathBuf, work: &Path) -> Result<bool, Error> 
         seed: options.seed,
         fault: *options.fault.first().ok_or(Error::new("--within", "no --fault"))?,
         nodes: options.nodes.unwrap_or(3),
+        database: options.database,
+        holders: options.holders.unwrap_or_else(|| default_holders(options.seed)),
         seconds: options.seconds,
         program,
         old_program: old_program.map_err(|error| Error::new("--old-program", error))?,

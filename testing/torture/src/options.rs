@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use clap::Parser;
 
+use crate::database::DatabaseKind;
 use crate::fault::Fault;
 
 /// Injects faults into clusters of real nodes, and checks the guarantees
@@ -12,8 +13,11 @@ use crate::fault::Fault;
 /// several times. Porcupine checks that it is linearizable, and further checks cover queues and the feed. A history
 /// in which too little happened is void: it does not count, and is repeated with another seed.
 ///
+/// With --database, two or three servers share a real database, which gets the faults that begin with `db-`. Holders that
+/// use the library must then outlast each single fault of up to 4 s.
+///
 /// Requires Go, root and Debian's packages iproute2, nftables, faketime, xfsprogs and strace. With --loopback it requires
-/// only Go, and has fewer faults.
+/// only Go, and has fewer faults. With --database it requires only Go and that database.
 ///
 /// Exit status: 0 all guarantees held; 1 a guarantee was broken, and the history was saved; 2 the test itself failed.
 #[derive(Parser, Clone, Debug)]
@@ -28,6 +32,12 @@ pub struct Options {
     /// Give all nodes this bug of crates/log/src/injected_bug.rs, and succeed as soon as Porcupine rejects a history
     #[arg(long, value_name = "NAME", conflicts_with_all = ["kills", "power_cuts"])]
     pub injected_bug: Option<String>,
+    /// Let the nodes be servers that share this database
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["kills", "power_cuts", "injected_bug"])]
+    pub database: Option<DatabaseKind>,
+    /// Holders that use the library, over a database [default: 10 to 200, depending on the seed]
+    #[arg(long, value_name = "N", requires = "database")]
+    pub holders: Option<u32>,
     /// Number of histories
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub histories: u64,
@@ -37,7 +47,7 @@ pub struct Options {
     /// Number of histories that run at the same time
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub side_by_side: usize,
-    /// Nodes of each cluster [default: 3 or 5, depending on the seed]
+    /// Nodes of each cluster [default: 3 or 5, and over a database 2 or 3, depending on the seed]
     #[arg(long, value_name = "N")]
     pub nodes: Option<u64>,
     /// Kind of fault; can be repeated [default: all kinds in turn]

@@ -96,8 +96,8 @@ fn apart(options: &Options) -> Result<Command, Error> {
 /// # Errors
 /// If the test itself fails.
 pub fn run(options: &Options, program: PathBuf) -> Result<bool, Error> {
+    let jobs = jobs(options)?;
     let directory = directory()?;
-    let jobs = jobs(options);
     let next_seed = Mutex::new(options.seed + jobs.len() as u64);
     let series = Series {
         options,
@@ -140,15 +140,30 @@ pub fn run(options: &Options, program: PathBuf) -> Result<bool, Error> {
     Ok(outcomes.iter().all(|outcome| outcome.violations.is_empty()))
 }
 
-fn jobs(options: &Options) -> VecDeque<Job> {
-    let all = Fault::all().iter().copied();
+fn jobs(options: &Options) -> Result<VecDeque<Job>, Error> {
+    let fits_storage = |fault: &Fault| fault.is_of_database() == options.database.is_some();
+    if let Some(fault) = options.fault.iter().find(|fault| !fits_storage(fault)) {
+        return Err(Error::new(
+            fault.name(),
+            "the faults `db-…` need --database, and it has no others",
+        ));
+    }
+    let all = Fault::all().iter().copied().filter(fits_storage);
     let possible = all.filter(|fault| !options.loopback || fault.works_on_loopback()).collect();
     let faults = if options.fault.is_empty() { possible } else { options.fault.clone() };
     let seeds = options.seed..options.seed + options.histories;
-    seeds
-        .zip(faults.iter().cycle())
-        .map(|(seed, fault)| Job { fault: *fault, seed, voids: 0 })
-        .collect()
+    let jobs = seeds.zip(faults.iter().cycle());
+    Ok(jobs.map(|(seed, fault)| Job { fault: *fault, seed, voids: 0 }).collect())
+}
+
+/// The number of nodes of a history, unless an option names it.
+fn default_nodes(options: &Options, seed: u64) -> u64 {
+    match options.database {
+        // Not by the remainder of the seed, with which each of six faults would always get the same number.
+        Some(_) => fastrand::Rng::with_seed(seed).u64(2..=3),
+        None if seed.is_multiple_of(3) => 5,
+        None => 3,
+    }
 }
 
 impl Series<'_> {
@@ -195,11 +210,13 @@ impl Series<'_> {
 
     fn command(&self, job: Job, work: &Path) -> Result<Command, Error> {
         let mut command = apart(self.options)?;
-        let nodes = self.options.nodes.unwrap_or(if job.seed.is_multiple_of(3) { 5 } else { 3 });
+        let nodes = self.options.nodes.unwrap_or_else(|| default_nodes(self.options, job.seed));
         command.arg("--within").arg(work).arg("--program").arg(&self.program);
         command.args(["--fault", &job.fault.name(), "--seed", &job.seed.to_string()]);
         command.args(["--nodes", &nodes.max(job.fault.nodes_min()).to_string()]);
         command.args(["--seconds", &self.options.seconds.to_string()]);
+        command.args(self.options.database.map(|it| format!("--database={}", it.name())));
+        command.args(self.options.holders.map(|holders| format!("--holders={holders}")));
         command.arg("--checker").arg(&self.checker);
         command.args(self.options.injected_bug.iter().map(|bug| format!("--injected-bug={bug}")));
         if let Some(old) = &self.options.old_program {

@@ -5,20 +5,26 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use reqwest::Method;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 use crate::check::{Counts, Violation, find_violations};
 use crate::clients::Clients;
 use crate::cluster::{Cluster, Site};
+use crate::database::DatabaseKind;
 use crate::error::Error;
-use crate::fault::{Fault, finish_upgrade, inject};
+use crate::fault::{Fault, finish_upgrade};
 use crate::history::{Event, History};
+use crate::holders::Holders;
 use crate::linearizability;
 
 /// How long the clients work before the first fault.
 const WARM_UP: Duration = Duration::from_secs(3);
 /// Time between two faults, in milliseconds.
 const REST: std::ops::Range<u64> = 2_000..5_000;
+/// The same for faults that must [come alone](Fault::comes_alone): 10 s after the servers have replaced a silent connection.
+const LONG_REST: std::ops::Range<u64> = 13_000..14_000;
 /// No fault begins within this time before the end.
 const LAST_CALM: Duration = Duration::from_secs(4);
 
@@ -31,6 +37,10 @@ pub struct Plan {
     pub fault: Fault,
     /// The number of nodes at the start.
     pub nodes: u64,
+    /// The database that the nodes share; `None`: they have the built-in storage.
+    pub database: Option<DatabaseKind>,
+    /// The number of holders that use the library, over a database.
+    pub holders: u32,
     /// How long the clients work.
     pub seconds: u64,
     /// The program `tenure`.
@@ -79,6 +89,9 @@ pub fn run(plan: &Plan) -> Result<Outcome, Error> {
     let mut violations = linearizability::check(&plan.checker, &path)?;
     let is_linearizable = violations.is_empty();
     violations.extend(find_violations(&history).iter().map(Violation::to_string));
+    let list = plan.work.join("violations.log");
+    let written = std::fs::write(&list, violations.join("\n"));
+    written.map_err(|error| Error::new(list.display().to_string(), error))?;
     let Plan { seed, fault, nodes, .. } = *plan;
     Ok(Outcome { seed, fault, nodes, counts, void, is_linearizable, violations })
 }
@@ -96,12 +109,20 @@ fn record(plan: &Plan) -> Result<History, Error> {
         disks: plan.fault.disks(),
         other_clocks: plan.fault == Fault::Clock,
         proxied: plan.fault == Fault::Proxy,
+        database: plan.database,
+        relayed: matches!(plan.fault, Fault::DbSilence | Fault::DbMixed),
     };
     let mut cluster = Cluster::start(site, plan.nodes, runtime.handle().clone())?;
-    cluster.watch();
-    let clients = Clients::start(runtime.handle(), &cluster.http, plan.seed);
-    let until = Instant::now() + Duration::from_secs(plan.seconds);
-    inject_faults(plan, &mut cluster, until)?;
+    let (holders, cursor) = if let Some(database) = plan.database {
+        cluster.http.recorder.event(Event::Database(database.limits()));
+        let holders = cluster.block_on(Holders::start(&cluster.http, plan.holders))?;
+        (Some(holders), latest_cursor(&cluster)?)
+    } else {
+        cluster.watch();
+        (None, "0".to_owned())
+    };
+    let clients = Clients::start(runtime.handle(), &cluster.http, plan.seed, &cursor);
+    inject_faults(plan, &mut cluster)?;
     if plan.old_program.is_some() {
         cluster.http.recorder.event(Event::Fault { what: "upgrade".to_owned() });
         finish_upgrade(&mut cluster)?;
@@ -109,19 +130,32 @@ fn record(plan: &Plan) -> Result<History, Error> {
         std::thread::sleep(LAST_CALM);
     }
     cluster.http.recorder.event(Event::FaultsEnded);
+    if let Some(holders) = holders {
+        cluster.block_on(holders.finish());
+        cluster.record_alerts()?;
+    }
     cluster.block_on(clients.finish());
     Ok(cluster.http.recorder.take())
 }
 
-fn inject_faults(plan: &Plan, cluster: &mut Cluster, until: Instant) -> Result<(), Error> {
+/// Over a database, the feed has no beginning.
+fn latest_cursor(cluster: &Cluster) -> Result<String, Error> {
+    let list = cluster.block_on(cluster.http.look(1, Method::GET, "/v1/locks", Value::Null));
+    let cursor = list.as_ref().and_then(|list| list["cursor"].as_str());
+    cursor.map(str::to_owned).ok_or(Error::new("listing locks", "no cursor"))
+}
+
+fn inject_faults(plan: &Plan, cluster: &mut Cluster) -> Result<(), Error> {
+    let until = Instant::now() + Duration::from_secs(plan.seconds);
     let mut rng = fastrand::Rng::with_seed(plan.seed);
+    let rest = if plan.fault.comes_alone() { LONG_REST } else { REST };
     std::thread::sleep(WARM_UP);
     while until.saturating_duration_since(Instant::now()) > LAST_CALM {
         cluster.http.recorder.event(Event::Fault { what: plan.fault.name() });
-        inject(plan.fault, cluster, &mut rng)?;
+        plan.fault.inject(cluster, &mut rng)?;
         cluster.await_all_ready()?;
         cluster.http.recorder.event(Event::Healed);
-        std::thread::sleep(Duration::from_millis(rng.u64(REST)));
+        std::thread::sleep(Duration::from_millis(rng.u64(rest.clone())));
     }
     std::thread::sleep(until.saturating_duration_since(Instant::now()));
     Ok(())

@@ -97,8 +97,8 @@ const ALLOWED_DEPENDENCIES: [(&str, &[&str]); 22] = [
             "tenure-rowlock",
         ],
     ),
-    // The checker shares no code with the server, so that it does not have the same bugs.
-    ("tenure-torture", &["tenure-test-databases"]),
+    // The checker shares no code with the server, so that it does not have the same bugs. Only the holders use the library.
+    ("tenure-torture", &["tenure", "tenure-test-databases"]),
     ("tenure-soak", &["tenure-bench", "tenure-test-databases"]),
     ("xtask", &["tenure-test-databases"]),
 ];

@@ -71,8 +71,6 @@ mod terminal;
 #[cfg(feature = "all-tests")]
 mod tls;
 #[cfg(feature = "all-tests")]
-mod torture;
-#[cfg(feature = "all-tests")]
 mod vet;
 #[cfg(feature = "all-tests")]
 mod waits;

@@ -1,23 +1,17 @@
-//! Delays `fsync` and `fdatasync` with a seccomp filter, which stops each call until a thread of ours lets it continue.
-//!
-//! `LD_PRELOAD` would miss etcd, which makes its system calls itself, and `strace` slows all other calls down.
+//! Delays `fsync` and `fdatasync`.
 
 use std::fs::File;
-use std::os::fd::RawFd;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use std::{io, iter};
 
-use libseccomp::error::SeccompError;
-use libseccomp::{
-    ScmpAction, ScmpFilterContext, ScmpNotifReq, ScmpNotifResp, ScmpNotifRespFlags, ScmpSyscall,
-};
 use tenure_bench::{BenchError, on_own_thread};
+use tenure_test_databases::syscalls::{HeldCall, Interceptor};
 
 use super::delay_each;
 
-/// libseccomp keeps one descriptor for notifications in a process.
+/// A process can have only one [`Interceptor`] at a time.
 static NOTIFICATIONS: Mutex<()> = Mutex::new(());
 
 /// Like [`on_own_thread`], but each sync of that thread, and of the servers that it starts, begins `delay` later.
@@ -45,10 +39,10 @@ impl Supervisor {
     fn start(delay: Duration) -> io::Result<Self> {
         let _exclusive = NOTIFICATIONS.lock().unwrap_or_else(PoisonError::into_inner);
         let null = File::open("/dev/null")?;
-        let notifications = load_filter().map_err(io::Error::other)?;
+        let interceptor = Interceptor::install(&["fsync", "fdatasync"])?;
         let needed = Arc::new(());
         let supervisor = Arc::downgrade(&needed);
-        let thread = thread::spawn(move || supervise(notifications, delay, supervisor));
+        let thread = thread::spawn(move || supervise(interceptor, delay, supervisor));
         Ok(Supervisor { running: Some((needed, thread)), null, _exclusive })
     }
 }
@@ -62,27 +56,11 @@ impl Drop for Supervisor {
     }
 }
 
-fn load_filter() -> Result<RawFd, SeccompError> {
-    let mut filter = ScmpFilterContext::new(ScmpAction::Allow)?;
-    // Otherwise, older kernels slow a filtered process down to protect it from speculative execution.
-    filter.set_ctl_ssb(true)?;
-    for call in ["fsync", "fdatasync"] {
-        filter.add_rule(ScmpAction::Notify, ScmpSyscall::from_name(call)?)?;
-    }
-    filter.load()?;
-    filter.get_notify_fd()
-}
-
-/// Receiving and responding fail if the caller was killed or interrupted. An interrupted call is notified again.
-fn supervise(notifications: RawFd, delay: Duration, supervisor: Weak<()>) {
-    let calls = iter::repeat_with(move || ScmpNotifReq::receive(notifications));
+fn supervise(interceptor: Interceptor, delay: Duration, supervisor: Weak<()>) {
+    let calls = iter::repeat_with(move || interceptor.receive());
     let calls = calls.take_while(move |_| supervisor.strong_count() > 0).flatten();
-    for call in delay_each(calls, delay) {
-        let response = ScmpNotifResp::new_continue(call.id, ScmpNotifRespFlags::empty());
-        let _ = response.respond(notifications);
-    }
-    // Closes the descriptor, which ends the calls that still wait.
-    libseccomp::reset_global_state().expect("libseccomp is 2.5.1 or newer");
+    delay_each(calls, delay).for_each(HeldCall::resume);
+    interceptor.close();
 }
 
 #[cfg(test)]

@@ -22,12 +22,18 @@ enum Fact<'h> {
     Written { key: &'h str, revision: u64 },
 }
 
-fn readers(history: &History) -> BTreeMap<u32, Reader<'_>> {
+fn readers<'h>(history: &'h History) -> BTreeMap<u32, Reader<'h>> {
     let mut readers: BTreeMap<u32, Reader> = BTreeMap::new();
+    // Over a database, changes that were written together can be sent again.
+    let can_repeat = history.database().is_some();
+    let mut known = HashSet::new();
     for call in &history.calls {
         if let Answer::Changes { changes, resync, .. } = &call.answer {
             let reader = readers.entry(call.client).or_default();
-            reader.received.extend(changes.iter().map(|change| (change, call)));
+            let is_new = |change: &&'h Change| {
+                !can_repeat || known.insert((call.client, change.revision, &change.subject))
+            };
+            reader.received.extend(changes.iter().filter(is_new).map(|change| (change, call)));
             reader.gaps.extend(resync.then_some(call));
         }
     }
@@ -41,18 +47,29 @@ pub(super) fn changes(history: &History) -> Vec<&Change> {
     best.received.into_iter().map(|(change, _)| change).collect()
 }
 
-/// Whether every reader got `resync`. Then it is unknown whether the feed was complete.
+/// Returns the changes of the reader that received the most, even if some are missing.
+pub(super) fn most_changes(history: &History) -> Vec<&Change> {
+    let best = readers(history).into_values().max_by_key(|reader| reader.received.len());
+    best.unwrap_or_default().received.into_iter().map(|(change, _)| change).collect()
+}
+
+/// Whether every reader got `resync`, although the storage could have avoided that. Then it is unknown whether the feed was
+/// complete.
 pub(super) fn all_have_gaps(history: &History) -> bool {
-    readers(history).values().all(|reader| !reader.gaps.is_empty())
+    !history.database().is_some_and(|limits| limits.restart_is_failover)
+        && readers(history).values().all(|reader| !reader.gaps.is_empty())
 }
 
 /// Returns all violations that the feed shows.
 pub(super) fn violations(history: &History, grants: &Grants) -> Vec<Violation> {
     let acknowledged = acknowledged(grants);
-    let denied = denied(grants);
+    let denied = denied(grants, history.database().is_some());
     let mut violations = Vec::new();
     for reader in readers(history).values() {
-        violations.extend(in_order(reader));
+        violations.extend(match history.database() {
+            Some(_) => in_order_of_subjects(reader),
+            None => in_order(reader),
+        });
         violations.extend(nothing_denied(reader, &denied));
         if reader.gaps.is_empty() {
             violations.extend(everything(reader, &acknowledged));
@@ -79,29 +96,49 @@ fn in_order(reader: &Reader) -> Vec<Violation> {
     steps.map(|pair| Violation::new("G7", what(pair), &[pair[0].1, pair[1].1])).collect()
 }
 
-/// The position in the feed; a cursor is `epoch-number`.
-pub(super) fn position(cursor: &str) -> Option<(u64, u64)> {
-    let (epoch, number) = cursor.split_once('-')?;
-    Some((epoch.parse().ok()?, number.parse().ok()?))
-}
-
-/// G7: all readers receive the same changes.
-fn agreement(history: &History) -> Vec<Violation> {
-    let mut known: HashMap<&str, (&Change, &Call)> = HashMap::new();
+/// G7 over a database: each change of a lock or row has a higher revision than the one before.
+fn in_order_of_subjects(reader: &Reader) -> Vec<Violation> {
+    let mut latest: HashMap<&str, (&Change, &Call)> = HashMap::new();
     let mut violations = Vec::new();
-    for (change, call) in readers(history).into_values().flat_map(|reader| reader.received) {
-        let (before, response) = *known.entry(&change.cursor).or_insert((change, call));
-        if comparable(before) != comparable(change) {
-            let what = format!("two changes are at {}: {before:?} and {change:?}", change.cursor);
+    for &(change, call) in &reader.received {
+        if let Some((before, response)) = latest.insert(change.subject.name(), (change, call))
+            && before.revision >= change.revision
+        {
+            let what = format!("{change:?} came after {before:?}");
             violations.push(Violation::new("G7", what, &[response, call]));
         }
     }
     violations
 }
 
-/// A wait that begins and ends in one batch is reported as 1 µs by some versions, and as none by others.
+/// The position in the feed; a cursor is `epoch-number`.
+pub(super) fn position(cursor: &str) -> Option<(u64, u64)> {
+    let (epoch, number) = cursor.split_once('-')?;
+    Some((epoch.parse().ok()?, number.parse().ok()?))
+}
+
+/// G7: all readers receive the same changes. Over a database, a cursor depends on what its reader has read before.
+fn agreement(history: &History) -> Vec<Violation> {
+    let place_of = |change: &Change| match history.database() {
+        Some(_) => format!("revision {} of {}", change.revision, change.subject.name()),
+        None => change.cursor.clone(),
+    };
+    let mut known: HashMap<String, (&Change, &Call)> = HashMap::new();
+    let mut violations = Vec::new();
+    for (change, call) in readers(history).into_values().flat_map(|reader| reader.received) {
+        let (before, response) = *known.entry(place_of(change)).or_insert((change, call));
+        if comparable(before) != comparable(change) {
+            let what =
+                format!("two changes are at {}: {before:?} and {change:?}", place_of(change));
+            violations.push(Violation::new("G7", what, &[response, call]));
+        }
+    }
+    violations
+}
+
+/// Without the cursor. A wait that begins and ends in one batch is reported as 1 µs by some versions, and as none by others.
 fn comparable(change: &Change) -> Change {
-    let mut change = change.clone();
+    let mut change = Change { cursor: String::new(), ..change.clone() };
     if let Subject::Lock { waited, .. } = &mut change.subject {
         *waited = Span(1).max(*waited);
     }
@@ -160,7 +197,7 @@ fn acknowledged<'h>(grants: &Grants<'h>) -> Vec<(Fact<'h>, &'h Call)> {
 }
 
 /// Requests of which every attempt was rejected as not executed.
-fn denied<'h>(grants: &Grants<'h>) -> HashMap<&'h str, &'h Call> {
+fn denied<'h>(grants: &Grants<'h>, is_over_database: bool) -> HashMap<&'h str, &'h Call> {
     let mut happened = BTreeSet::new();
     let mut denied = HashMap::new();
     for call in &grants.calls {
@@ -171,6 +208,8 @@ fn denied<'h>(grants: &Grants<'h>) -> HashMap<&'h str, &'h Call> {
         };
         let no = match &call.answer {
             Answer::Unavailable { .. } | Answer::Unsent => true,
+            // Another server may have granted the lock, and ended that grant before this server has noticed it.
+            Answer::Refused { code } if is_over_database && code == "timed_out" => false,
             // This code means that the request was executed before.
             Answer::Refused { code } => code != "request_finished",
             _ => false,

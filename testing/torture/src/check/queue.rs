@@ -25,12 +25,15 @@ struct Waiter<'h> {
 
 /// G5: a request that was queued before another one was sent is granted first. So is an earlier entry of one request to a
 /// session's `acquire`.
-pub(super) fn places(grants: &Grants) -> Vec<Violation> {
+pub(super) fn places(history: &History, grants: &Grants) -> Vec<Violation> {
+    let is_over_database = history.database().is_some();
     let mut violations = Vec::new();
     for (lock, of_lock) in &grants.locks {
         let waiters = of_lock.iter().filter_map(|(token, grant)| {
             let request = grants.requests.get(grant.request)?;
             match request.attempts[0].operation {
+                // Others can pass it as soon as its client disconnects.
+                Operation::Acquire { session: Some(_), .. } if is_over_database => None,
                 Operation::Acquire { route: Route::Session, .. } => brief(request, *token, grant),
                 _ => patient(request),
             }

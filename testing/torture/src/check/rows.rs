@@ -27,6 +27,18 @@ pub(super) fn updates(history: &History) -> Vec<Violation> {
     violations
 }
 
+/// More ids than the clients of a history take. A table skips twice as many after a failover.
+const IDS_MAX: u64 = 1_000_000;
+
+/// A restart of the database costs a table no ids.
+pub(super) fn skipped_ids(history: &History) -> Option<Violation> {
+    history.database().filter(|limits| !limits.restart_is_failover)?;
+    let has_skipped =
+        |call: &&Call| matches!(call.answer, Answer::Allocated { first, .. } if first > IDS_MAX);
+    let call = history.calls.iter().find(has_skipped)?;
+    Some(Violation::new("G8", "ids were skipped without a failover", &[call]))
+}
+
 /// Each id is allocated once.
 pub(super) fn numbers(history: &History) -> Vec<Violation> {
     let mut taken: BTreeMap<u64, (u64, &Call)> = BTreeMap::new();

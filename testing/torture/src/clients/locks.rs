@@ -114,11 +114,14 @@ impl Client {
         self.retry(Operation::Release { lock, token }).await;
     }
 
-    /// Takes the lock once more after all other clients have stopped: it must be granted soon.
-    pub(super) async fn take_once_more(mut self, number: u64) {
-        let operation = self.new_acquire(number, None, LAST_WAIT, Span::seconds(5));
-        if let Some(held) = self.acquire(operation).await {
-            self.release(&held).await;
+    /// Takes the lock once more at each node after all other clients have stopped: it must be granted soon.
+    pub(super) async fn take_at_each_node(mut self, number: u64) {
+        for node in self.http.nodes() {
+            self.only_node = Some(node);
+            let operation = self.new_acquire(number, None, LAST_WAIT, Span::seconds(5));
+            if let Some(held) = self.acquire(operation).await {
+                self.release(&held).await;
+            }
         }
     }
 }

@@ -7,7 +7,7 @@ use crate::history::{Answer, Operation, Row};
 
 /// Counters that all writers share.
 const COUNTERS: u64 = 2;
-/// The row that is written after all clients have stopped. A reader that receives it has received everything.
+/// The row that is written after all clients have stopped.
 pub(super) const LAST_ROW: &str = "last";
 
 impl Client {

@@ -30,8 +30,12 @@ impl Node {
         let mut server = server.map_err(|error| Error::new("a node's settings", error))?;
         server.log = disk.home.with_extension("log");
         server.flags.push("--insecure".to_owned());
-        server.set_flag("--data", disk.home.join("data").display());
         Ok(Node { server, peer: free_address(), disk, starts: 0 })
+    }
+
+    /// Lets it keep its locks in the built-in storage on its disk.
+    pub(crate) fn use_disk(&mut self) {
+        self.server.set_flag("--data", self.disk.home.join("data").display());
     }
 
     /// Starts the node with this program, and does not wait for it.

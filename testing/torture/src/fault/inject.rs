@@ -1,4 +1,4 @@
-//! Injects each fault, and repairs it again.
+//! Injects each fault of the built-in storage, and repairs it again.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,7 +14,7 @@ use crate::history::Event;
 use crate::proxy::ProxyMode;
 
 /// Injects a fault once, and repairs it.
-pub(crate) fn inject(
+pub(super) fn inject(
     fault: Fault,
     cluster: &mut Cluster,
     rng: &mut fastrand::Rng,
@@ -63,6 +63,12 @@ pub(crate) fn inject(
             rest(rng, 2_000, 6_000);
             end_gently(&mut strace)
         }
+        Fault::DbRestart
+        | Fault::DbKill
+        | Fault::DbHang
+        | Fault::DbStall
+        | Fault::DbSilence
+        | Fault::DbMixed => unreachable!("{fault:?} is a fault of a database"),
     }
 }
 
@@ -76,7 +82,7 @@ pub(crate) fn finish_upgrade(cluster: &mut Cluster) -> Result<(), Error> {
     cluster.await_new_format()
 }
 
-fn rest(rng: &mut fastrand::Rng, least: u64, most: u64) {
+pub(super) fn rest(rng: &mut fastrand::Rng, least: u64, most: u64) {
     std::thread::sleep(Duration::from_millis(rng.u64(least..=most)));
 }
 
@@ -89,7 +95,7 @@ fn kill(cluster: &mut Cluster, victims: &[u64], rng: &mut fastrand::Rng) -> Resu
     start_again(cluster, victims)
 }
 
-fn start_again(cluster: &mut Cluster, victims: &[u64]) -> Result<(), Error> {
+pub(super) fn start_again(cluster: &mut Cluster, victims: &[u64]) -> Result<(), Error> {
     for victim in victims {
         cluster.launch(*victim)?;
     }

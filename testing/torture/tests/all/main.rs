@@ -1,5 +1,6 @@
 //! Runs the checker on constructed histories, correct and incorrect ones.
 
+mod databases;
 mod feed;
 mod locks;
 mod rows;

@@ -1,0 +1,209 @@
+//! A real database that the servers of a history share, and what can happen to it.
+
+use std::net::SocketAddr;
+
+use clap::ValueEnum;
+use tenure_test_databases::disk::HangingDisk;
+use tenure_test_databases::etcd::Etcd;
+use tenure_test_databases::mariadb::{MariaDb, WITHOUT_MAPPED_LOG};
+use tenure_test_databases::mysql::{self, MySql};
+use tenure_test_databases::postgres::Postgres;
+use tenure_test_databases::redis::{MASTER, Redis, SentinelGroup};
+use tenure_test_databases::relay::Relay;
+use tenure_test_databases::zookeeper::ZooKeeper;
+use tenure_test_databases::{Server, ServerError, loopback};
+
+use crate::error::Error;
+use crate::history::DatabaseLimits;
+
+/// The members of etcd and of ZooKeeper.
+const MEMBERS: usize = 3;
+/// The default of the Sentinels, which no fault exceeds. So there is no failover, and Redis may lose no write.
+const DOWN_AFTER_MILLIS: &str = "30000";
+
+/// A kind of database.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum DatabaseKind {
+    /// One server
+    Postgres,
+    /// One server, without a binary log
+    Mariadb,
+    /// One server, without a binary log
+    Mysql,
+    /// Three members
+    Etcd,
+    /// Three members
+    Zookeeper,
+    /// A master, a replica and three Sentinels
+    Redis,
+}
+
+/// A running database.
+pub(crate) struct Database {
+    pub(crate) url: String,
+    pub(crate) disk: HangingDisk,
+    members: Members,
+    relays: Relays,
+}
+
+enum Members {
+    Postgres(Postgres),
+    MariaDb(MariaDb),
+    MySql(MySql),
+    Etcd(Etcd),
+    ZooKeeper(ZooKeeper),
+    Redis(SentinelGroup),
+}
+
+/// A relay before each member, or `None` if the servers connect directly.
+struct Relays(Option<Vec<Relay>>);
+
+impl DatabaseKind {
+    /// The name on the command line.
+    pub fn name(self) -> String {
+        self.to_possible_value().expect("no database is hidden").get_name().to_owned()
+    }
+
+    pub(crate) fn limits(self) -> DatabaseLimits {
+        DatabaseLimits {
+            has_stale_reads: self == DatabaseKind::Zookeeper,
+            restart_is_failover: self == DatabaseKind::Redis,
+        }
+    }
+}
+
+impl Database {
+    /// Starts a database. Only with relays can its connections fall silent.
+    pub(crate) fn start(kind: DatabaseKind, has_relays: bool) -> Result<Self, Error> {
+        let mut relays = Relays(has_relays.then(Vec::new));
+        let (disk, (url, members)) = HangingDisk::under(|| start_members(kind, &mut relays))?;
+        Ok(Database { url, disk, members, relays })
+    }
+
+    /// The relay that silences the connections to all members.
+    pub(crate) fn relay(&self) -> Result<&Relay, Error> {
+        self.relays.0.iter().flatten().next().ok_or(Error::new("a relay", "there is none"))
+    }
+
+    /// Stops all members normally.
+    pub(crate) fn stop(&self) -> Result<(), Error> {
+        self.on_all(Postgres::stop, Server::stop)
+    }
+
+    pub(crate) fn kill(&self) -> Result<(), Error> {
+        self.on_all(Postgres::kill, Server::kill)
+    }
+
+    pub(crate) fn pause(&self) -> Result<(), Error> {
+        self.on_all(Postgres::pause, Server::pause)
+    }
+
+    pub(crate) fn resume(&self) -> Result<(), Error> {
+        self.on_all(Postgres::resume, Server::resume)
+    }
+
+    /// Starts all members after they were stopped or killed, and waits until they accept clients.
+    pub(crate) fn start_again(&self) -> Result<(), Error> {
+        Ok(match &self.members {
+            Members::Postgres(postgres) => postgres.start_again(),
+            Members::MariaDb(mariadb) => mariadb.start_again(),
+            Members::MySql(mysql) => mysql.start_again(),
+            Members::Etcd(etcd) => etcd.start_again(),
+            Members::ZooKeeper(zookeeper) => zookeeper.start_again(),
+            Members::Redis(redis) => redis.servers.iter().try_for_each(Redis::start_again),
+        }?)
+    }
+
+    /// Acts on all members at once, so that none takes over from another. The Sentinels keep running.
+    fn on_all(
+        &self,
+        on_postgres: fn(&Postgres) -> Result<(), ServerError>,
+        on_server: fn(&Server) -> Result<(), ServerError>,
+    ) -> Result<(), Error> {
+        let servers = match &self.members {
+            Members::Postgres(postgres) => return Ok(on_postgres(postgres)?),
+            Members::MariaDb(mariadb) => vec![&mariadb.server],
+            Members::MySql(mysql) => vec![&mysql.server],
+            Members::Etcd(etcd) => etcd.members.iter().map(|it| &it.server).collect(),
+            Members::ZooKeeper(all) => all.members.iter().map(|it| &it.server).collect(),
+            Members::Redis(redis) => redis.servers.iter().map(|it| &it.server).collect(),
+        };
+        Ok(std::thread::scope(|scope| {
+            let threads =
+                Vec::from_iter(servers.into_iter().map(|it| scope.spawn(move || on_server(it))));
+            threads.into_iter().try_for_each(|thread| thread.join().expect("it does not panic"))
+        })?)
+    }
+}
+
+impl Relays {
+    /// Where the servers reach a member that listens at this address.
+    fn route(&mut self, member: SocketAddr) -> SocketAddr {
+        let Some(relays) = &mut self.0 else { return member };
+        let relay =
+            relays.first().map_or_else(|| Relay::start(member), |it| it.start_beside(member));
+        let address = relay.address;
+        relays.push(relay);
+        address
+    }
+
+    /// The same for several members, as in a URL.
+    fn hosts(&mut self, ports: impl IntoIterator<Item = u16>) -> String {
+        let hosts = ports.into_iter().map(|port| self.route(loopback(port)).to_string());
+        Vec::from_iter(hosts).join(",")
+    }
+}
+
+/// Returns the URL, too.
+fn start_members(
+    kind: DatabaseKind,
+    relays: &mut Relays,
+) -> Result<(String, Members), ServerError> {
+    Ok(match kind {
+        DatabaseKind::Postgres => {
+            let postgres = Postgres::start(&[])?;
+            let host = relays.hosts([postgres.port]);
+            let url =
+                format!("postgres://{}@{host}/{}", postgres.login(), postgres.fresh_database()?);
+            (url, Members::Postgres(postgres))
+        }
+        DatabaseKind::Mariadb => {
+            let mariadb = MariaDb::start(&[WITHOUT_MAPPED_LOG])?;
+            let host = relays.hosts([mariadb.port]);
+            let url = format!("mysql://{}@{host}/{}", mariadb.login(), mariadb.fresh_database()?);
+            (url, Members::MariaDb(mariadb))
+        }
+        DatabaseKind::Mysql => {
+            let server = MySql::start(&["--skip-log-bin"])?;
+            let host = relays.hosts([server.port]);
+            (
+                format!("mysql://{}@{host}/{}", server.login(), mysql::DATABASE),
+                Members::MySql(server),
+            )
+        }
+        DatabaseKind::Etcd => {
+            let etcd = Etcd::start(MEMBERS)?;
+            let hosts = relays.hosts(etcd.members.iter().map(|member| member.port));
+            (format!("etcd://{hosts}"), Members::Etcd(etcd))
+        }
+        DatabaseKind::Zookeeper => {
+            let zookeeper = ZooKeeper::start(MEMBERS)?;
+            let hosts = relays.hosts(zookeeper.members.iter().map(|member| member.port));
+            (format!("zookeeper://{hosts}"), Members::ZooKeeper(zookeeper))
+        }
+        DatabaseKind::Redis => {
+            let redis = SentinelGroup::start_routed(|master| relays.route(master))?;
+            for sentinel in &redis.sentinels {
+                sentinel.ask(&[
+                    "SENTINEL",
+                    "SET",
+                    MASTER,
+                    "down-after-milliseconds",
+                    DOWN_AFTER_MILLIS,
+                ])?;
+            }
+            let hosts = relays.hosts(redis.sentinels.iter().map(|sentinel| sentinel.port));
+            (format!("redis://{hosts}/?sentinel={MASTER}"), Members::Redis(redis))
+        }
+    })
+}

@@ -1,0 +1,117 @@
+//! Injects each fault of a database, and repairs it again.
+
+use rustix::process::Signal;
+use tenure_test_databases::relay::Silenced;
+
+use super::Fault;
+use super::inject::{rest, start_again};
+use crate::cluster::Cluster;
+use crate::database::Database;
+use crate::error::Error;
+use crate::history::Event;
+
+/// The faults that [`Fault::DbMixed`] chooses from.
+const MIXED: [Fault; 5] =
+    [Fault::DbRestart, Fault::DbKill, Fault::DbHang, Fault::DbStall, Fault::DbSilence];
+/// The longest stall that holders must outlast, less the time that it takes to freeze and resume the members.
+const SHORT_STALL_MILLIS_MAX: u64 = 3_800;
+
+/// The servers that fail together with the database.
+#[derive(Default)]
+struct Victims {
+    killed: Vec<u64>,
+    paused: Vec<u64>,
+}
+
+/// Injects a fault once, and repairs it.
+pub(super) fn inject(
+    fault: Fault,
+    cluster: &mut Cluster,
+    rng: &mut fastrand::Rng,
+) -> Result<(), Error> {
+    let database = cluster.database.clone().ok_or(Error::new(fault.name(), "no --database"))?;
+    let is_alone = fault.comes_alone();
+    let fault = if fault == Fault::DbMixed { MIXED[rng.usize(..MIXED.len())] } else { fault };
+    begin(fault, &database, rng)?;
+    let victims = if is_alone { Victims::default() } else { fail_servers(cluster, rng)? };
+    match fault {
+        Fault::DbRestart | Fault::DbKill => {
+            rest(rng, 0, if is_alone { 1_500 } else { 6_000 });
+            database.start_again()?;
+        }
+        Fault::DbHang => crash(&database, cluster)?,
+        Fault::DbStall => {
+            rest(rng, 2_000, if is_alone { SHORT_STALL_MILLIS_MAX } else { 12_000 });
+            database.resume()?;
+        }
+        _ => {}
+    }
+    repair_servers(cluster, &victims, rng)?;
+    cluster.http.recorder.event(Event::Repaired { is_single: is_alone });
+    Ok(())
+}
+
+fn begin(fault: Fault, database: &Database, rng: &mut fastrand::Rng) -> Result<(), Error> {
+    match fault {
+        Fault::DbRestart => database.stop()?,
+        Fault::DbKill => database.kill()?,
+        Fault::DbStall => database.pause()?,
+        Fault::DbHang => {
+            database.disk.hang();
+            rest(rng, 300, 4_000);
+        }
+        Fault::DbSilence => {
+            database
+                .relay()?
+                .silence_at("", if rng.bool() { Silenced::All } else { Silenced::One });
+        }
+        _ => unreachable!("{fault:?} is no single fault of a database"),
+    }
+    Ok(())
+}
+
+/// Kills the database while its disk hangs, and starts it again.
+fn crash(database: &Database, cluster: &Cluster) -> Result<(), Error> {
+    database.kill()?;
+    let lost = database.disk.repair();
+    if lost > 0 {
+        let what = format!("{lost} writes and syncs have not reached the disk");
+        cluster.http.recorder.event(Event::Effect { what });
+    }
+    database.start_again()
+}
+
+/// Kills or pauses each server, or leaves it alone.
+fn fail_servers(cluster: &mut Cluster, rng: &mut fastrand::Rng) -> Result<Victims, Error> {
+    let mut victims = Victims::default();
+    for (&number, node) in &mut cluster.nodes {
+        match rng.u8(..4) {
+            0 => {
+                node.server.kill();
+                victims.killed.push(number);
+                cluster.http.recorder.event(Event::Killed { node: number });
+            }
+            1 => {
+                node.signal(Signal::STOP)?;
+                victims.paused.push(number);
+                cluster.http.recorder.event(Event::Paused { node: number });
+            }
+            _ => {}
+        }
+    }
+    Ok(victims)
+}
+
+/// The paused servers come last, so that others have written what they remember differently.
+fn repair_servers(
+    cluster: &mut Cluster,
+    victims: &Victims,
+    rng: &mut fastrand::Rng,
+) -> Result<(), Error> {
+    start_again(cluster, &victims.killed)?;
+    for paused in &victims.paused {
+        rest(rng, 0, 2_000);
+        cluster.nodes[paused].signal(Signal::CONT)?;
+    }
+    Ok(())
+}
