@@ -16,12 +16,14 @@ use crate::revision::{Expected, Revision};
 /// See [`Store::calls_max`]. Enough to keep a distant database busy, and few enough that a further call waits only briefly there.
 const MULTIPLEXED_CALLS_MAX: usize = 128;
 
-/// A key-value store with conditional writes. Each sentence here is checked by
+/// A key-value store with conditional writes. Each sentence here that needs no crash is checked by
 /// [`conformance`](mod@crate::conformance).
 ///
 /// - The revision of a key increases strictly over its whole life, also across deletion and re-creation.
 /// - [`write_if`](Store::write_if) is atomic and linearizable for each key: exactly one of several concurrent writers
 ///   wins.
+/// - No read, list or watch returns a write that a crash of the database can take back. So a revision that anybody has
+///   seen never names another write.
 /// - Writes that were not executed and writes with an unknown outcome have different errors ([`StoreError`]).
 /// - A [`watch`](Store::watch) reports every change after its cursor, in the order of each key's revisions, or
 ///   [`WatchError::Resync`].

@@ -3,6 +3,7 @@
 mod batches;
 mod connector;
 mod dialect;
+mod durability;
 mod role;
 mod settings;
 mod setup;
@@ -13,6 +14,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
+use sqlx::mysql::MySqlConnection;
 use tokio::time::timeout_at;
 
 use super::sql::{
@@ -30,6 +32,7 @@ use crate::url::StoreUrl;
 use connector::MySqlConnector;
 pub use connector::connect_to_mysql;
 pub(super) use dialect::executor;
+use durability::DurableCounters;
 
 /// Polling interval of the counters after a change, and the longest one without changes.
 const POLL_DELAY_MIN: Duration = Duration::from_millis(10);
@@ -60,6 +63,7 @@ pub(super) struct MySql {
     options: SqlOptions,
     pool: Pool<MySqlConnector>,
     low_marks: LowMarks,
+    durable: DurableCounters,
     /// Whether the user can call the procedure for batches.
     has_batches: bool,
     warnings: Vec<String>,
@@ -123,10 +127,16 @@ impl Tables for MySql {
     }
 
     async fn get(&self, keys: &[(usize, &Key)]) -> Result<Vec<KeyRead>, StoreError> {
-        let &[(partition, key)] = keys else {
-            return query!(self.pool, |connection| batches::get(connection, keys)).await;
-        };
-        Ok(vec![query!(self.pool, |connection| statements::get(connection, partition, key)).await?])
+        query!(self.pool, |connection| async {
+            let barrier = self.durable.before_read();
+            let mut reads = match *keys {
+                [(partition, key)] => vec![statements::get(connection, partition, key).await?],
+                _ => batches::get(connection, keys).await?,
+            };
+            barrier.confirm_keys(connection, keys, &mut reads).await?;
+            Ok(reads)
+        })
+        .await
     }
 
     fn low_mark(&self, partition: usize) -> i64 {
@@ -148,7 +158,10 @@ impl Tables for MySql {
         });
         match drawn.await? {
             0 => Ok(None),
-            revision => sql::number(revision).map(Some),
+            revision => {
+                self.durable.raise(write.partition, revision);
+                sql::number(revision).map(Some)
+            }
         }
     }
 
@@ -164,21 +177,35 @@ impl Tables for MySql {
                 statements::classify(pooled.finish(result))
             })
         });
-        written.await
+        let revisions = written.await?;
+        for (write, revision) in writes.iter().zip(&revisions) {
+            self.durable.raise(write.partition, revision.unwrap_or_default());
+        }
+        Ok(revisions)
     }
 
     async fn rows(&self, range: Range<'_>) -> Result<Vec<Row>, StoreError> {
         let range = &range;
-        query!(self.pool, |connection| statements::rows(connection, range)).await
+        query!(self.pool, |connection| async {
+            let rows = statements::rows(connection, range).await?;
+            // The revisions of the rows would not tell of a deletion.
+            self.durable_counters(connection).await?;
+            Ok(rows)
+        })
+        .await
     }
 
     async fn counters(&self) -> Result<Vec<u64>, StoreError> {
-        let counters = query!(self.pool, |connection| statements::counters(connection));
+        let counters = query!(self.pool, |connection| self.durable_counters(connection));
         counters.await?.into_iter().map(sql::number).collect()
     }
 
     async fn changes(&self, range: &ChangeRange<'_>) -> Result<Vec<Changes>, StoreError> {
-        query!(self.pool, |connection| statements::changes(connection, range)).await
+        let barrier = self.durable.before_read();
+        let mut read =
+            query!(self.pool, |connection| statements::changes(connection, range)).await?;
+        read.iter_mut().for_each(|changes| barrier.keep_durable(changes));
+        Ok(read)
     }
 
     async fn trim(&self, partition: usize) -> Result<bool, StoreError> {
@@ -213,6 +240,25 @@ impl Tables for MySql {
 #[async_trait]
 impl MessageRows for MySql {
     async fn messages(&self, after: u64) -> Result<Messages, StoreError> {
-        query!(self.pool, |connection| statements::messages(connection, after)).await
+        query!(self.pool, |connection| async {
+            let barrier = self.durable.before_read();
+            let messages = statements::messages(connection, after).await?;
+            barrier.confirm(connection, [(Self::PARTITIONS, messages.newest)]).await?;
+            Ok(messages)
+        })
+        .await
+    }
+}
+
+impl MySql {
+    /// Reads the counters, and waits until all writes up to them are durable.
+    async fn durable_counters(
+        &self,
+        connection: &mut MySqlConnection,
+    ) -> Result<Vec<i64>, sqlx::Error> {
+        let barrier = self.durable.before_read();
+        let counters = statements::counters(connection).await?;
+        barrier.confirm(connection, counters.iter().copied().enumerate()).await?;
+        Ok(counters)
     }
 }

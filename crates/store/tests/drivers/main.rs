@@ -40,6 +40,8 @@ mod sql_costs;
 mod sqlite;
 #[cfg(all(feature = "mysql", feature = "postgres"))]
 mod standby;
+#[cfg(feature = "mysql")]
+mod unsynced_commits;
 #[cfg(feature = "redis")]
 mod vet;
 mod watches;

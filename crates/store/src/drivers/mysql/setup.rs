@@ -5,6 +5,7 @@ use sqlx::{Connection, Executor, query, query_scalar};
 use tokio::time::timeout;
 
 use super::connector::{MySqlConnector, MySqlHosts};
+use super::durability::DurableCounters;
 use super::settings::MySqlSettings;
 use super::{MySql, batches, statements};
 use crate::drivers::sql::{
@@ -38,7 +39,8 @@ pub(super) async fn open(url: &StoreUrl) -> Result<MySql, OpenError> {
     let low_marks = LowMarks::default();
     let connector = MySqlConnector { hosts, low_marks: low_marks.clone() };
     let pool = Pool::new(connector, options.connections_max, options.timeout);
-    Ok(MySql { id, options, pool, low_marks, has_batches, warnings })
+    let durable = DurableCounters::new(MySql::PARTITIONS + 1);
+    Ok(MySql { id, options, pool, low_marks, durable, has_batches, warnings })
 }
 
 pub(super) fn open_error(url: &StoreUrl, error: ConnectError) -> OpenError {

@@ -1,0 +1,148 @@
+//! Keeps reads from returning writes that a crash can take back.
+//!
+//! InnoDB shows a commit, and frees its rows, before the redo log is synced. After a crash, the commit is gone and its
+//! revision is used again. A binary log usually reverses that order, but not for a database that its filters leave out.
+//!
+//! So a read that has seen a revision which is not known to be durable commits a write of its own, the *barrier*, before it
+//! returns. The redo log is synced in order, so the barrier's response proves that all that was visible before it is durable.
+//! The barrier uses the connection of the read, because a new one could lead to a server that has crashed in between.
+
+use std::collections::BTreeSet;
+
+use parking_lot::Mutex;
+use sqlx::mysql::MySqlConnection;
+use sqlx::{AssertSqlSafe, Executor, Row as _, query, raw_sql};
+
+use super::role::{is_primary, role};
+use crate::drivers::sql::{Changes, KeyRead, hex};
+use crate::key::Key;
+
+/// It always changes its row, or there would be nothing to sync. A binary log keeps the row locked during the sync, so
+/// connections use different rows. On a read-only server it gets no key, like any write.
+const BARRIER: &str = concat!(
+    "INSERT INTO tenure_meta VALUES (IF(",
+    is_primary!(),
+    ", CONCAT('barrier ', CONNECTION_ID() % 64), NULL), '0') \
+     ON DUPLICATE KEY UPDATE value = IF(value = '0', '1', '0')"
+);
+/// Searching more changes for an absent key would cost more than a barrier.
+const CHANGES_SEARCHED_MAX: i64 = 256;
+
+/// For each counter, the highest number that is known to be durable.
+pub(super) struct DurableCounters(Mutex<Vec<i64>>);
+
+/// Makes the result of one read durable.
+pub(super) struct ReadBarrier<'a> {
+    counters: &'a DurableCounters,
+    /// From before the read. What becomes durable later may be another write with the same number, after a crash.
+    durable: Vec<i64>,
+}
+
+impl DurableCounters {
+    pub(super) fn new(counters: usize) -> Self {
+        DurableCounters(Mutex::new(vec![0; counters]))
+    }
+
+    /// The write with this number is durable, and with it all earlier ones.
+    pub(super) fn raise(&self, counter: usize, number: i64) {
+        if let Some(durable) = self.0.lock().get_mut(counter) {
+            *durable = number.max(*durable);
+        }
+    }
+
+    /// Must be called before the read is sent.
+    pub(super) fn before_read(&self) -> ReadBarrier<'_> {
+        ReadBarrier { counters: self, durable: self.0.lock().clone() }
+    }
+}
+
+impl ReadBarrier<'_> {
+    /// Returns when the writes up to these numbers, which the connection has shown for these counters, are durable.
+    pub(super) async fn confirm(
+        &self,
+        connection: &mut MySqlConnection,
+        shown: impl IntoIterator<Item = (usize, i64)>,
+    ) -> Result<(), sqlx::Error> {
+        let is_new = |(counter, number): &(usize, i64)| {
+            self.durable.get(*counter).is_some_and(|durable| number > durable)
+        };
+        let new = Vec::from_iter(shown.into_iter().filter(is_new));
+        if !new.is_empty() {
+            query(BARRIER).execute(connection).await?;
+        }
+        new.into_iter().for_each(|(counter, number)| self.counters.raise(counter, number));
+        Ok(())
+    }
+
+    /// Like [`Self::confirm`], for reads of keys. Under load, the newest writes of a partition are rarely durable. So unless
+    /// they have changed one of the keys, an absent key gets the durable number as its floor, which needs no barrier.
+    pub(super) async fn confirm_keys(
+        &self,
+        connection: &mut MySqlConnection,
+        keys: &[(usize, &Key)],
+        reads: &mut [KeyRead],
+    ) -> Result<(), sqlx::Error> {
+        let partitions = || keys.iter().map(|(partition, _)| *partition);
+        if self.are_durable(connection, keys, reads).await? {
+            for (partition, (newest, ..)) in partitions().zip(reads) {
+                *newest = self.durable[partition].min(*newest);
+            }
+            return Ok(());
+        }
+        self.confirm(connection, partitions().zip(reads.iter().map(|read| read.0))).await
+    }
+
+    /// Leaves out the changes that are not known to be durable. A watch reads them again after the next poll of the counters.
+    pub(super) fn keep_durable(&self, changes: &mut Changes) {
+        let durable = self.durable[changes.partition];
+        changes.newest = changes.newest.min(durable);
+        changes.rows.retain(|(number, ..)| *number <= durable);
+    }
+
+    /// Whether the last write of each key is known to be durable.
+    async fn are_durable(
+        &self,
+        connection: &mut MySqlConnection,
+        keys: &[(usize, &Key)],
+        reads: &[KeyRead],
+    ) -> Result<bool, sqlx::Error> {
+        let mut absent = Vec::new();
+        let mut ranges = BTreeSet::new();
+        for (&(partition, key), &(newest, revision, _)) in keys.iter().zip(reads) {
+            let durable = self.durable[partition];
+            match revision {
+                Some(revision) if revision > durable => return Ok(false),
+                None if newest > durable => {
+                    absent.push(key);
+                    ranges.insert((partition, durable, newest));
+                }
+                _ => {}
+            }
+        }
+        Ok(absent.is_empty() || are_unchanged(connection, &absent, &ranges).await?)
+    }
+}
+
+/// Whether all changes in the ranges are still stored, and none is of these keys. A range is a partition, the number before
+/// its first change, and that of its last.
+async fn are_unchanged(
+    connection: &mut MySqlConnection,
+    keys: &[&Key],
+    ranges: &BTreeSet<(usize, i64, i64)>,
+) -> Result<bool, sqlx::Error> {
+    let changes: i64 = ranges.iter().map(|(_, after, last)| last - after).sum();
+    if changes > CHANGES_SEARCHED_MAX {
+        return Ok(false);
+    }
+    let ranges = ranges
+        .iter()
+        .map(|(partition, after, last)| format!("p = {partition} AND n > {after} AND n <= {last}"));
+    let keys = keys.iter().map(|key| format!("x'{}'", hex(key.as_str().as_bytes())));
+    let count = format!(
+        "SELECT COUNT(*) FROM tenure_change WHERE ({}) AND `key` NOT IN ({})",
+        Vec::from_iter(ranges).join(" OR "),
+        Vec::from_iter(keys).join(", ")
+    );
+    let counted: i64 = connection.fetch_one(raw_sql(AssertSqlSafe(count))).await?.try_get(0)?;
+    Ok(counted == changes)
+}
