@@ -8,6 +8,8 @@ use tenure_store::{Cursor, PartitionOffset, Position};
 
 /// Bytes of row values in the kept changes.
 const VALUES_KEPT_BYTES_MAX: usize = 64 << 20;
+/// Bytes of row values after which a page ends.
+pub(super) const PAGE_BYTES_MAX: usize = 1 << 20;
 /// The cursor before the oldest kept change.
 const OLDEST_CURSOR: &str = "0";
 
@@ -216,13 +218,17 @@ impl Entry {
 
     /// Bytes of the row values. Everything else in a change is small.
     pub(super) fn bytes(&self) -> usize {
-        let value = |change: &Change| match change {
-            Change::Row(row) => {
-                let previous = row.previous.as_ref().and_then(|previous| previous.value.as_ref());
-                row.value.iter().chain(previous).map(|value| value.as_str().len()).sum()
-            }
-            Change::Lock(_) | Change::SessionEnded { .. } => 0,
-        };
-        self.changes.iter().map(value).sum()
+        self.changes.iter().map(value_bytes).sum()
+    }
+}
+
+/// The size of the row values in a change.
+pub(super) fn value_bytes(change: &Change) -> usize {
+    match change {
+        Change::Row(row) => {
+            let previous = row.previous.as_ref().and_then(|previous| previous.value.as_ref());
+            row.value.iter().chain(previous).map(|value| value.as_str().len()).sum()
+        }
+        Change::Lock(_) | Change::SessionEnded { .. } => 0,
     }
 }

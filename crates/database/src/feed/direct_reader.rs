@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
-use tenure_core::Event;
+use tenure_core::{Change, Event};
 use tenure_store::Cursor;
 use tokio::sync::mpsc;
 
+use super::buffer::{PAGE_BYTES_MAX, value_bytes};
 use crate::context::Context;
 
 /// Writes that were read from the database and that their reader has not taken yet.
@@ -42,7 +43,8 @@ impl DirectReader {
         };
         let start = async move {
             context.spawn_until_stopped(until_dropped);
-            stream::poll_fn(move |task| receiver.poll_recv(task))
+            let events = stream::poll_fn(move |task| receiver.poll_recv(task));
+            events.ready_chunks(READ_AHEAD_MAX).flat_map(|ready| stream::iter(into_pages(ready)))
         };
         DirectReader { events: stream::once(start).flatten().boxed(), at }
     }
@@ -60,4 +62,22 @@ impl DirectReader {
             room.send((event, self.at.clone()));
         }
     }
+}
+
+/// Joins the changes of consecutive writes. A long poll takes only one event, and could not catch up with one write at a time.
+fn into_pages(events: Vec<(Event<Cursor>, Cursor)>) -> Vec<(Event<Cursor>, Cursor)> {
+    let has_room = |page: &[(Cursor, Change)]| {
+        page.iter().map(|(_, change)| value_bytes(change)).sum::<usize>() < PAGE_BYTES_MAX
+    };
+    let mut pages = Vec::new();
+    for (event, after) in events {
+        match (pages.last_mut(), event) {
+            (Some((Event::Changes(page), end)), Event::Changes(changes)) if has_room(page) => {
+                page.extend(changes);
+                *end = after;
+            }
+            (_, event) => pages.push((event, after)),
+        }
+    }
+    pages
 }

@@ -9,13 +9,11 @@ use tenure_core::{Change, SessionFilter, SessionReader};
 use tenure_store::Cursor;
 use tokio::sync::watch;
 
-use super::buffer::{ChangeBuffer, Location};
+use super::buffer::{ChangeBuffer, Location, PAGE_BYTES_MAX};
 use super::direct_reader::DirectReader;
 
 /// Records returned to a reader at once.
 const PAGE_MAX: usize = 256;
-/// Bytes of row values after which a page ends.
-const PAGE_BYTES_MAX: usize = 1 << 20;
 
 /// The next event of a subscription.
 pub type Event = tenure_core::Event<Cursor>;

@@ -115,6 +115,19 @@ async fn restarted_server() -> (Database, Cursor, Arc<OpenedWatches>) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn long_poll_with_an_old_cursor_gets_several_writes_at_once() {
+    let (one, mut cursor, _) = restarted_server().await;
+    let mut received = 0;
+    for _ in 0..2 {
+        let mut poll = one.changes(Some(cursor));
+        let Event::Changes(changes) = poll.next().await else { panic!("changes are missing") };
+        received += changes.len();
+        cursor = poll.resume_cursor().unwrap();
+    }
+    assert_eq!(received, 20);
+}
+
+#[tokio::test(start_paused = true)]
 async fn session_with_an_old_cursor_opens_no_watch() {
     let (server, old, watches) = restarted_server().await;
     let mut reader = server.session_changes(SessionId(7).into(), Some(old));
