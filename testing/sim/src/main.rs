@@ -6,6 +6,7 @@ use tenure_sim::client::{LIBRARY_BUGS, WorkloadKind};
 use tenure_sim::engine::{
     CLUSTER_BUGS, LOCK_BUGS, NESTING_BUGS, REDIS_KEY_BUGS, RESOURCE_BUGS, TABLE_BUGS,
 };
+use tenure_sim::store::DRIVER_BUGS;
 use tenure_sim::{FaultLevel, Plan, run};
 
 /// Lines of the trace that a replay shows without `--all-lines`.
@@ -19,12 +20,13 @@ struct Arguments {
     lines: usize,
 }
 
-const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--crowded] [--clocks-apart N] [--calm | --minority | --one-fault] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--roster] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
+const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--unsynced] [--crowded] [--clocks-apart N] [--calm | --minority | --one-fault] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--roster] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
 
   --seed N              replays one seed and shows the end of its trace
   --seeds COUNT         runs this many seeds, beginning with --seed or 0
   --stale               the database may return stale reads
   --lost-writes         the database goes back in time or loses records; with --calm, clients must notice in time
+  --unsynced            the database shows commits before they are durable, and loses them in crashes
   --crowded             many clients share few connections to the database, and form batches
   --clocks-apart N      largest error of a clock's rate, in millionths; the rules allow for 5000
   --calm                no faults
@@ -40,7 +42,7 @@ const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-wri
   --cluster NODES       the servers are nodes of one cluster, without a database
   --growing             the cluster begins as one node
   --lost-disks          nodes of the cluster lose their disks, and are added again under the same id
-  --injected-bug NAME   the engine or the library has this bug
+  --injected-bug NAME   the engine, the library or the simulated driver has this bug
   --all-lines           shows the whole stored trace";
 
 fn main() -> ExitCode {
@@ -67,6 +69,7 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--clocks-apart" => arguments.plan.clocks_apart = number()?,
             "--stale" => arguments.plan.stale_reads = true,
             "--lost-writes" => arguments.plan.lost_writes = true,
+            "--unsynced" => arguments.plan.unsynced_commits = true,
             "--crowded" => arguments.plan.crowded = true,
             "--lost-disks" => arguments.plan.lost_disks = true,
             "--calm" => arguments.plan.faults = FaultLevel::None,
@@ -89,6 +92,9 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
     if (arguments.plan.lost_disks || arguments.plan.grows) && arguments.plan.nodes < Some(3) {
         return Err("--lost-disks and --growing need a cluster of at least three nodes".to_owned());
     }
+    if arguments.plan.unsynced_commits && arguments.plan.lost_writes {
+        return Err("--unsynced and --lost-writes exclude each other".to_owned());
+    }
     Ok(arguments)
 }
 
@@ -100,10 +106,13 @@ fn select_bug(plan: &mut Plan, name: &str) -> Result<(), String> {
     plan.database_bug = named(&known, name);
     plan.cluster_bug = named(&CLUSTER_BUGS, name);
     plan.library_bug = named(&LIBRARY_BUGS, name);
-    if let (None, None, None) = (plan.database_bug, plan.cluster_bug, plan.library_bug) {
+    plan.driver_bug = named(&DRIVER_BUGS, name);
+    if let (None, None, None, None) =
+        (plan.database_bug, plan.cluster_bug, plan.library_bug, plan.driver_bug)
+    {
         return Err(format!(
-            "`{name}` is not a bug of the database engine, {known:?}, of a cluster, {CLUSTER_BUGS:?}, or of the library, \
-             {LIBRARY_BUGS:?}"
+            "`{name}` is not a bug of the database engine, {known:?}, of a cluster, {CLUSTER_BUGS:?}, of the library, \
+             {LIBRARY_BUGS:?}, or of the driver, {DRIVER_BUGS:?}"
         ));
     }
     Ok(())

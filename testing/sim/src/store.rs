@@ -5,6 +5,7 @@
 //! that started it: a node that is paused or crashes does not stop what it has sent. A write whose response was lost
 //! may take effect minutes later. Its condition is checked at that moment.
 
+mod disk;
 mod driver;
 mod faults;
 mod table;
@@ -26,11 +27,13 @@ use tenure_store::{
 };
 use tokio::sync::{Notify, broadcast, oneshot};
 
+pub use disk::{DRIVER_BUGS, DriverBug};
 pub use faults::Faults;
 pub use table::Commit;
 
 use crate::wire::Wires;
 use crate::world::World;
+use disk::Disk;
 use driver::Driver;
 use faults::{ReadOutcome, WriteOutcome};
 use table::Table;
@@ -46,13 +49,14 @@ struct Inner {
     world: World,
     wires: Arc<Wires>,
     table: Mutex<Table>,
+    disk: Mutex<Disk>,
     faults: Mutex<Faults>,
     /// If not, the position or order of a change says nothing about other keys.
     shows_all_changes: bool,
     /// Not a watch channel, because that wakes its receivers in a random order of its own.
     news: Notify,
     messages: broadcast::Sender<(Topic, Bytes)>,
-    /// Gets every commit at the moment it happens, in order.
+    /// Gets every commit at the moment it is durable, in order.
     witness: Box<dyn Fn(&Commit) + Send + Sync>,
 }
 
@@ -68,6 +72,7 @@ impl SimStore {
             wires: Wires::new(world.clone()),
             world,
             table,
+            disk: Mutex::default(),
             shows_all_changes: faults.swallowed == 0,
             faults: Mutex::new(faults),
             news: Notify::new(),
@@ -142,13 +147,23 @@ impl SimStore {
             return Written::Conflict;
         };
         self.0.world.count("writes");
-        (self.0.witness)(&commit);
+        let written = Written::At(commit.revision);
+        if self.faults().sync.is_zero() {
+            (self.0.witness)(&commit);
+        } else {
+            self.0.disk.lock().unsynced.push_back(commit);
+        }
         self.0.news.notify_waiters();
-        Written::At(commit.revision)
+        written
     }
 
-    fn commit_all(&self, writes: &[KeyWrite]) -> Vec<Written> {
-        writes.iter().map(|write| self.commit(write)).collect()
+    /// A conflict does not wait for the sync of the write that has caused it.
+    async fn commit_all(&self, writes: &[KeyWrite]) -> Result<Vec<Written>, StoreError> {
+        let written = Vec::from_iter(writes.iter().map(|write| self.commit(write)));
+        if written.iter().all(|it| *it == Written::Conflict) || self.sync().await {
+            return Ok(written);
+        }
+        Err(StoreError::Unknown("it has crashed".to_owned()))
     }
 
     /// Checks the keys of a batch, and replaces those that it skips by `None`.
@@ -182,10 +197,10 @@ impl SimStore {
         match world.with_rng(|rng| WriteOutcome::draw(rng, &faults, now)) {
             WriteOutcome::Done { before, after } => {
                 world.sleep(before).await;
-                let written = self.commit_all(&writes);
+                let written = self.commit_all(&writes).await;
                 world.sleep(after).await;
                 // The caller may be gone.
-                let _ = answer.send(Ok(written));
+                let _ = answer.send(written);
             }
             WriteOutcome::Unavailable { after } => {
                 world.sleep(after).await;
@@ -201,7 +216,7 @@ impl SimStore {
                 let takes_effect = async {
                     let Some(span) = effect else { return };
                     world.sleep(span).await;
-                    let written = self.commit_all(&writes);
+                    let written = self.commit_all(&writes).await.unwrap_or_default();
                     if span > after && written.iter().any(|it| *it != Written::Conflict) {
                         world.count("late writes");
                     }
@@ -211,7 +226,7 @@ impl SimStore {
         }
     }
 
-    /// Executes a read. `look` runs at the moment of its effect.
+    /// Executes a read. `look` runs at the moment of its effect, and the driver waits until what it has seen is durable.
     async fn read<T: Send + 'static>(
         &self,
         look: impl FnOnce(&Table, u64) -> T + Send + 'static,
@@ -226,8 +241,10 @@ impl SimStore {
             world.sleep(outcome.before).await;
             let as_of = world.now().saturating_sub(outcome.behind);
             let seen = look(&store.0.table.lock(), as_of);
+            let skips_sync = faults.driver_bug == Some(DriverBug::ReadsUnsynced);
+            let may_return = skips_sync || store.sync().await;
             world.sleep(outcome.after).await;
-            let seen = if outcome.fails {
+            let seen = if outcome.fails || !may_return {
                 Err(StoreError::Unavailable("it is down".to_owned()))
             } else {
                 Ok(seen)
@@ -325,7 +342,7 @@ impl Store for SimStore {
 
     /// The cursor is from before the read, and the two halves of a page are from different moments.
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
-        let cursor = table::cursor(self.0.table.lock().places());
+        let cursor = table::cursor(self.reportable_places());
         let looked = prefix.clone();
         let (half, after) = (page.limit / 2, page.after);
         let first = self.read(move |table, _| table.page(&looked, after.as_ref(), half)).await?;

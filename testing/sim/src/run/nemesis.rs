@@ -21,6 +21,8 @@ use crate::engine::Scope;
 const DOWN_MAX: Duration = Duration::from_secs(8);
 /// The longest outage of the database.
 const OUTAGE_MAX: Duration = Duration::from_secs(15);
+/// The longest that the disk of the database hangs before a crash.
+const HANG_MAX: Duration = Duration::from_secs(4);
 
 /// Starts everything that was drawn for this run.
 pub(super) fn start(state: &RunState, drawn: &Drawn) {
@@ -50,6 +52,9 @@ pub(super) fn start(state: &RunState, drawn: &Drawn) {
     }
     if let Some(longest) = drawn.lost_writes {
         lost_writes::repeat(state, drawn.clone(), longest);
+    }
+    if let Some(longest) = drawn.database_crashes {
+        crash_database(state, drawn.clone(), longest);
     }
     if let Some((_, at)) = drawn.upgrade {
         upgrade::begin_at(state, at);
@@ -119,6 +124,27 @@ fn crash_clients(state: &RunState, drawn: Drawn, longest: Duration) {
             }
             let again = client.lock().clone();
             again.start();
+        }
+    });
+}
+
+/// The disk hangs, and then the database crashes. It is back at once, so that servers act on what they remember.
+fn crash_database(state: &RunState, drawn: Drawn, longest: Duration) {
+    let world = state.world.clone();
+    let store = state.store.clone();
+    let faults_enabled = state.faults_enabled.clone();
+    state.world.spawn(async move {
+        loop {
+            rest(&world, &drawn, longest).await;
+            if !*faults_enabled.lock() {
+                return;
+            }
+            let hang = world.with_rng(|rng| rng.span(Duration::ZERO, HANG_MAX));
+            let crashes_at = world.now() + u64::try_from(hang.as_micros()).expect("short");
+            store.hang_until(crashes_at + 1);
+            world.sleep_until(crashes_at).await;
+            world.count("database crashes");
+            store.crash();
         }
     });
 }

@@ -11,7 +11,7 @@ use crate::engine::{
     ClusterBug, Clusters, Databases, EngineFactory, Founder, InjectedBug, OLDEST_FORMAT, Scope,
 };
 use crate::rng::Rng;
-use crate::store::Faults;
+use crate::store::{DriverBug, Faults};
 use crate::world::{Clock, Pauses, World};
 
 /// How long a cluster has no majority in a blackout.
@@ -48,6 +48,8 @@ pub struct Plan {
     pub stale_reads: bool,
     /// Whether the database loses its last writes in failovers, or single records. Then only G2 and G14 are checked.
     pub lost_writes: bool,
+    /// Whether the database shows commits before they are durable, and crashes while its disk hangs.
+    pub unsynced_commits: bool,
     /// Whether many clients share few connections to a slow database, so that their requests form batches.
     pub crowded: bool,
     /// Whether nodes of a cluster lose their disks again and again, and are added under the same id.
@@ -72,6 +74,8 @@ pub struct Plan {
     pub cluster_bug: Option<ClusterBug>,
     /// The bug that is injected into the library.
     pub library_bug: Option<LibraryBug>,
+    /// The bug that is injected into the simulated driver.
+    pub driver_bug: Option<DriverBug>,
 }
 
 impl Default for Plan {
@@ -80,6 +84,7 @@ impl Default for Plan {
             clocks_apart: 5_000,
             stale_reads: false,
             lost_writes: false,
+            unsynced_commits: false,
             crowded: false,
             lost_disks: false,
             roster: false,
@@ -92,6 +97,7 @@ impl Default for Plan {
             database_bug: None,
             cluster_bug: None,
             library_bug: None,
+            driver_bug: None,
         }
     }
 }
@@ -123,6 +129,8 @@ pub(super) struct Drawn {
     pub(super) outages: Option<Duration>,
     /// The same for lost writes of the database.
     pub(super) lost_writes: Option<Duration>,
+    /// The same for crashes of the database.
+    pub(super) database_crashes: Option<Duration>,
     /// Whether a lost write can be a deleted record. With other faults, a server that has missed the record's creation
     /// could then repeat a token.
     pub(super) deletes_records: bool,
@@ -159,6 +167,7 @@ impl Plan {
             (self.faults == FaultLevel::OneFault, "--one-fault"),
             (self.stale_reads, "--stale"),
             (self.lost_writes, "--lost-writes"),
+            (self.unsynced_commits, "--unsynced"),
             (self.crowded, "--crowded"),
             (self.lost_disks, "--lost-disks"),
             (self.roster, "--roster"),
@@ -224,6 +233,7 @@ impl Plan {
             balancer: is_balanced.then(|| rng.span(Duration::from_millis(500), seconds(2))),
             silences: if has_tables { None } else { every(rng, [0, 0, 30]) },
             lost_writes: self.lost_writes.then_some(seconds(if has_faults { 10 } else { 25 })),
+            database_crashes: (self.unsynced_commits && has_faults).then_some(seconds(10)),
             deletes_records: !has_faults,
             crashes: every(rng, [0, 15, 40]),
             client_crashes: every(rng, [0, 0, 20]),
@@ -268,6 +278,10 @@ impl Plan {
         }
         if self.stale_reads {
             faults.stale_by = rng.span(Duration::from_millis(50), Duration::from_secs(8));
+        }
+        if self.unsynced_commits {
+            faults.sync = rng.span(Duration::from_millis(1), Duration::from_millis(30));
+            faults.driver_bug = self.driver_bug;
         }
         if self.crowded {
             faults.slow = Duration::from_millis(30);

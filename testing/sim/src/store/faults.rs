@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::DriverBug;
 use crate::rng::Rng;
 
 /// How often a database fails, and how.
@@ -33,6 +34,10 @@ pub struct Faults {
     pub counts_per_key: bool,
     /// The database is unreachable until this true time.
     pub out_until: u64,
+    /// The longest normal time for which a commit is visible before it is durable.
+    pub sync: Duration,
+    /// The bug that is injected into the driver.
+    pub driver_bug: Option<DriverBug>,
 }
 
 impl Faults {
@@ -52,6 +57,8 @@ impl Faults {
             skipped: 0,
             counts_per_key: false,
             out_until: 0,
+            sync: Duration::ZERO,
+            driver_bug: None,
         }
     }
 
@@ -74,13 +81,15 @@ impl Faults {
             batch_keys_max: *batches.pick(&[1, 2, 128, 128]),
             skipped: *batches.pick(&[0, 200]),
             out_until: 0,
+            sync: Duration::ZERO,
+            driver_bug: None,
         }
     }
 
     /// The same database without faults. Its properties do not change.
     pub fn ended(&self) -> Self {
-        let Faults { stale_by, counts_per_key, calls_max, batch_keys_max, .. } = *self;
-        Faults { stale_by, counts_per_key, calls_max, batch_keys_max, ..Faults::none() }
+        let Faults { stale_by, counts_per_key, calls_max, batch_keys_max, sync, .. } = *self;
+        Faults { stale_by, counts_per_key, calls_max, batch_keys_max, sync, ..Faults::none() }
     }
 
     fn delay(&self, rng: &mut Rng) -> Duration {

@@ -1,7 +1,7 @@
 //! The current content of the database, and its history.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
+use std::ops::{Bound, Range};
 
 use bytes::Bytes;
 use tenure_store::{Change, Cursor, Expected, Found, Key, Prefix, Revision, Versioned};
@@ -62,6 +62,13 @@ impl Table {
         self.write(&Key::new("failover").expect("is a key"), None, Expected::Absent, at);
         self.last += JUMP;
         (self.failover_floor, self.failover_place) = (self.last, self.changes.len());
+    }
+
+    /// Undoes the last commit, so that the next one can get its revision.
+    pub(super) fn take_back_last(&mut self) {
+        let (_, change) = self.changes.pop().expect("there is a commit");
+        self.keys.get_mut(&change.key).expect("the key was written").pop();
+        self.last -= 1;
     }
 
     /// Removes a row without a change. Its revision stays as the floor.
@@ -164,14 +171,18 @@ impl Table {
         rows.collect()
     }
 
-    /// The next change after a position whose key has this prefix, when it was committed, and the position after it; or
-    /// only the position to continue from.
-    pub(super) fn next(&self, prefix: &Prefix, after: usize) -> (Option<(u64, Change)>, usize) {
-        let behind = self.changes.iter().enumerate().skip(after);
+    /// The first change in this range whose key has this prefix, when it was committed, and the position after it; or only
+    /// the position to continue from.
+    pub(super) fn next(
+        &self,
+        prefix: &Prefix,
+        places: Range<usize>,
+    ) -> (Option<(u64, Change)>, usize) {
+        let behind = self.changes.iter().enumerate().take(places.end).skip(places.start);
         let next = behind.into_iter().find(|(_, (_, change))| change.key.has(prefix));
         match next {
             Some((place, change)) => (Some(change.clone()), place + 1),
-            None => (None, self.changes.len()),
+            None => (None, places.end.max(places.start)),
         }
     }
 }

@@ -49,7 +49,8 @@ impl Watch {
             if self.at < store.0.table.lock().failover_place {
                 return Err(WatchError::Resync);
             }
-            let (next, place) = store.0.table.lock().next(&self.prefix, self.at);
+            let places = self.at..store.reportable_places();
+            let (next, place) = store.0.table.lock().next(&self.prefix, places);
             self.at = place;
             let Some((committed, change)) = next else {
                 news.await;

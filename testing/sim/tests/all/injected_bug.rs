@@ -1,6 +1,7 @@
 //! The checks can fail: they find each bug that can be injected into the database engine.
 
 use tenure_sim::engine::{InjectedBug, LOCK_BUGS, REDIS_KEY_BUGS, RESOURCE_BUGS, TABLE_BUGS};
+use tenure_sim::store::DriverBug;
 use tenure_sim::{FaultLevel, Plan};
 
 use crate::runs::is_found;
@@ -46,6 +47,18 @@ fn injected_bugs_in_nested_locks_are_found() {
 #[test]
 fn injected_bugs_in_redis_keys_are_found() {
     all_are_found(&REDIS_KEY_BUGS, |_| redis_keys::plan(None));
+}
+
+#[test]
+fn injected_bugs_in_the_driver_are_found() {
+    for (bug, violation) in [
+        (DriverBug::ReadsUnsynced, "which was never committed"),
+        // A server has seen a keep-alive that was lost, and takes the next one for the same.
+        (DriverBug::WatchesUnsynced, "before the promised time"),
+    ] {
+        let plan = Plan { unsynced_commits: true, driver_bug: Some(bug), ..Plan::default() };
+        assert!(is_found(SEEDS_MAX, &plan, violation), "{bug:?}");
+    }
 }
 
 #[track_caller]

@@ -132,8 +132,13 @@ pub(crate) fn is_found(seeds_max: u64, plan: &Plan, text: &str) -> bool {
     else {
         return false;
     };
-    let Plan { database_bug, cluster_bug, library_bug, .. } = plan;
-    let bugs = [database_bug.map(name), cluster_bug.map(name), library_bug.map(name)];
+    let Plan { database_bug, cluster_bug, library_bug, driver_bug, .. } = plan;
+    let bugs = [
+        database_bug.map(name),
+        cluster_bug.map(name),
+        library_bug.map(name),
+        driver_bug.map(name),
+    ];
     let bug: String = bugs.into_iter().flatten().collect();
     println!("{bug} {}: first {seed}: {violation}", plan.options());
     true

@@ -49,6 +49,12 @@ fn locks_survive_stale_reads() {
 }
 
 #[test]
+fn locks_survive_crashes_that_take_visible_commits_back() {
+    let plan = Plan { unsynced_commits: true, ..Plan::default() };
+    all_hold(300, &plan).often_have(&["commits taken back", "database crashes"]);
+}
+
+#[test]
 fn tokens_rise_although_the_database_loses_writes() {
     all_hold(100, &Plan { lost_writes: true, ..Plan::default() });
 }

@@ -35,6 +35,11 @@ fn tables_survive_stale_reads() {
 }
 
 #[test]
+fn tables_survive_crashes_that_take_visible_commits_back() {
+    all_hold(300, &Plan { unsynced_commits: true, ..plan() }).often_have(&["commits taken back"]);
+}
+
+#[test]
 fn tables_without_faults_cause_no_errors() {
     all_are_answered(&all_hold(100, &Plan { faults: FaultLevel::None, ..plan() }).of_fixed_seeds());
 }
