@@ -25,7 +25,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let (databases, tools): (&[&str], &[Tool]) = match mode {
         None | Some("--write") => (DATABASES, &[]),
         Some("--clients") => {
-            servers::install_named(&["postgres"])?;
+            servers::install_named(&["mysql", "postgres"])?;
             (&[], CLIENT_TOOLS)
         }
         Some("--cycles") if arguments.contains(&"--two-keys") => {

@@ -31,7 +31,7 @@ const TURN_SECONDS: f64 = 1.5;
 #[derive(Debug, Parser)]
 #[command(bin_name = COMMAND, no_binary_name = true)]
 pub struct ClientOptions {
-    /// Where Tenure stores its locks [default: all]
+    /// Where Tenure stores its locks [default: all but mariadb]
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     setups: Option<Vec<Setup>>,
     /// Client libraries [default: all on one node, otherwise Go]
@@ -62,7 +62,7 @@ pub struct ClientOptions {
 /// # Errors
 /// If a server does not start, a program fails, the kernel cannot delay syncs, or `--write` would fill only a part of a table.
 pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
-    let setups = options.setups.as_deref().unwrap_or(Setup::value_variants());
+    let setups = options.setups.as_deref().unwrap_or(&Setup::USUAL);
     if options.write && setups.contains(&Setup::OneNode) != setups.contains(&Setup::ThreeNodes) {
         let error =
             io::Error::other("one-node and three-nodes share a table, so give both or neither");

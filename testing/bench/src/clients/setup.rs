@@ -6,6 +6,7 @@ use std::path::Path;
 use clap::ValueEnum;
 use tenure_bench::BenchError;
 use tenure_bench::process::Process;
+use tenure_test_databases::Database;
 use tenure_test_databases::postgres::Postgres;
 
 use super::program::Language;
@@ -29,6 +30,7 @@ pub(super) enum Setup {
     OneNode,
     ThreeNodes,
     Postgres,
+    Mariadb,
 }
 
 #[derive(Clone)]
@@ -47,11 +49,15 @@ pub(super) struct Servers {
 }
 
 impl Setup {
+    /// Those whose figures the manual has.
+    pub(super) const USUAL: [Setup; 3] = [Setup::OneNode, Setup::ThreeNodes, Setup::Postgres];
+
     pub(super) fn name(self) -> &'static str {
         match self {
             Setup::OneNode => "One node",
             Setup::ThreeNodes => "Three nodes",
             Setup::Postgres => "Over PostgreSQL",
+            Setup::Mariadb => "Over MariaDB",
         }
     }
 
@@ -98,9 +104,12 @@ impl Setup {
         if self == Setup::ThreeNodes {
             return Servers::of_cluster(program).await;
         }
+        let mariadb = Database::named("mysql").filter(|_| self == Setup::Mariadb);
+        let mariadb = mariadb.map(Database::start).transpose().map_err(failed)?;
         let store = postgres.map(create_database).transpose()?;
+        let store = store.or_else(|| mariadb.as_ref().map(|it| it.url.clone()));
         let (server, _) = start_with_defaults(program, store.as_deref()).await?;
-        Ok(Servers::new(server.options().url, Some(server.process()), server))
+        Ok(Servers::new(server.options().url, Some(server.process()), (server, mariadb)))
     }
 }
 
