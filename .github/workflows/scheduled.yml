@@ -20,6 +20,7 @@ jobs:
           - ci --all tenure seeds linearizability
           - ci --all conformance redis-port python
           - ci --all compatibility
+          - ci --all database-faults
           - ci --all soak
           - ci --all openstack newest packages rustdoc small
           - torture --histories 100 --seed "${GITHUB_RUN_NUMBER}000"

@@ -97,6 +97,8 @@ const CI: &[(Stage, &str, &str)] = &[
     (SideBySide, "features", "tenure-cli tenure-test-databases testing/features"),
     // A keep-alive that arrives late gets a write of its own, so the counts depend on the load.
     (Alone, "bench --costs --check", "tenure-cli tenure-versus"),
+    // Holders must renew in time.
+    (Alone, "database-faults [--all]", "tenure-cli tenure-torture testing/linearizability"),
     (Background, "compatibility build", "tenure-cli testing/compatibility"),
     (Background, "features build", "tenure-cli tenure-test-databases testing/features"),
 ];
@@ -132,6 +134,7 @@ pub(super) fn tools(parts: &[Part]) -> Vec<Tool> {
         ["dashboard"] => dashboard::TOOLS.to_vec(),
         ["features", ..] => features::TOOLS.to_vec(),
         ["linearizability", ..] => [clients::TOOLS, torture::NETWORK_TOOLS].concat(),
+        ["database-faults", ..] => torture::DATABASE_TOOLS.to_vec(),
         ["openstack"] => openstack::TOOLS.to_vec(),
         ["newest"] => newest::TOOLS.to_vec(),
         ["packages"] => packages::TOOLS.to_vec(),
