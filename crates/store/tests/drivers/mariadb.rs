@@ -267,6 +267,26 @@ async fn a_privileged_user_does_not_write_to_a_read_only_server() {
 }
 
 #[tokio::test]
+async fn only_a_user_who_cannot_write_reads_without_a_barrier() {
+    let database = SERVER.new_database();
+    create(&*open(&*SERVER, SERVER.port, &database, "").await, "k").await;
+    for (user, on_changes, can_read) in [
+        ("reader", "SELECT", true),
+        ("writer", "INSERT, UPDATE", true),
+        ("inserter", "INSERT", false),
+    ] {
+        let grants = format!(
+            "CREATE USER {user}; GRANT SELECT, EXECUTE ON {database}.* TO {user}; \
+             GRANT {on_changes} ON {database}.tenure_change TO {user}"
+        );
+        SERVER.run("", &grants);
+        let url = format!("mysql://{user}@127.0.0.1:{}/{database}", SERVER.port);
+        let store = tenure_store::open(&url.parse().unwrap()).await.unwrap();
+        assert_eq!(store.get(&key("k")).await.is_ok(), can_read, "{user}");
+    }
+}
+
+#[tokio::test]
 async fn an_unsupported_login_plugin_is_reported() {
     let server = start();
     let made = "INSTALL SONAME 'auth_ed25519'; CREATE USER other IDENTIFIED VIA ed25519 USING PASSWORD('p')";

@@ -56,7 +56,7 @@ async fn no_read_returns_a_commit_that_a_crash_takes_back() {
     let change = tokio::spawn(async move { watch.next().await });
     wait_until(async || {
         // One barrier for each read, and one for the watch.
-        count("SHOW PROCESSLIST", "INSERT INTO tenure_meta") > READS.len()
+        count("SHOW PROCESSLIST", "INSERT INTO tenure_change") > READS.len()
             || reads.iter().any(JoinHandle::is_finished)
     })
     .await;

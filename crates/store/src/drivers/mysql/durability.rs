@@ -1,7 +1,7 @@
 //! Keeps reads from returning writes that a crash can take back.
 //!
 //! InnoDB shows a commit, and frees its rows, before the redo log is synced. After a crash, the commit is gone and its
-//! revision is used again. A binary log usually reverses that order, but not for a database that its filters leave out.
+//! revision is used again. A binary log is synced before that, but a filter can leave the database out of it.
 //!
 //! So a read that has seen a revision which is not known to be durable commits a write of its own, the *barrier*, before it
 //! returns. The redo log is synced in order, so the barrier's response proves that all that was visible before it is durable.
@@ -14,17 +14,21 @@ use sqlx::mysql::MySqlConnection;
 use sqlx::{AssertSqlSafe, Executor, Row as _, query, raw_sql};
 
 use super::role::{is_primary, role};
+use super::statements::error_number;
 use crate::drivers::sql::{Changes, KeyRead, hex};
 use crate::key::Key;
 
-/// It always changes its row, or there would be nothing to sync. A binary log keeps the row locked during the sync, so
-/// connections use different rows. On a read-only server it gets no key, like any write.
+/// It always changes its row, or there would be nothing to sync. The rows are in a table that every write needs anyway, in a
+/// partition that does not exist. A binary log keeps a row locked during the sync, so connections use different rows. On a
+/// read-only server the barrier gets no key, like any write.
 const BARRIER: &str = concat!(
-    "INSERT INTO tenure_meta VALUES (IF(",
+    "INSERT INTO tenure_change (p, n, `key`, prev) VALUES (-1, CONNECTION_ID() % 64, IF(",
     is_primary!(),
-    ", CONCAT('barrier ', CONNECTION_ID() % 64), NULL), '0') \
-     ON DUPLICATE KEY UPDATE value = IF(value = '0', '1', '0')"
+    ", 'barrier', NULL), 0) ON DUPLICATE KEY UPDATE prev = 1 - prev"
 );
+/// Changes nothing, but needs a permission without which no write succeeds.
+const EMPTY_INSERT: &str =
+    "INSERT INTO tenure_change (p, n, `key`, prev) SELECT 0, 0, '', 0 FROM DUAL WHERE FALSE";
 /// Searching more changes for an absent key would cost more than a barrier.
 const CHANGES_SEARCHED_MAX: i64 = 256;
 
@@ -68,7 +72,7 @@ impl ReadBarrier<'_> {
         };
         let new = Vec::from_iter(shown.into_iter().filter(is_new));
         if !new.is_empty() {
-            query(BARRIER).execute(connection).await?;
+            commit_barrier(connection).await?;
         }
         new.into_iter().for_each(|(counter, number)| self.counters.raise(counter, number));
         Ok(())
@@ -121,6 +125,19 @@ impl ReadBarrier<'_> {
         }
         Ok(absent.is_empty() || are_unchanged(connection, &absent, &ranges).await?)
     }
+}
+
+/// A user who may only read needs no barrier, because its program grants nothing and overwrites nothing.
+async fn commit_barrier(connection: &mut MySqlConnection) -> Result<(), sqlx::Error> {
+    let is_denied = |result: &Result<_, sqlx::Error>| {
+        let error = result.as_ref().err().and_then(sqlx::Error::as_database_error);
+        error.is_some_and(|error| error_number(error) == 1142)
+    };
+    let committed = query(BARRIER).execute(&mut *connection).await;
+    if is_denied(&committed) && is_denied(&connection.execute(EMPTY_INSERT).await) {
+        return Ok(());
+    }
+    committed.map(drop)
 }
 
 /// Whether all changes in the ranges are still stored, and none is of these keys. A range is a partition, the number before
