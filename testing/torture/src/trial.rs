@@ -85,7 +85,11 @@ pub fn run(plan: &Plan) -> Result<Outcome, Error> {
     let path = plan.work.join("history.json");
     write_down(&history, &path)?;
     let counts = Counts::of(&history);
-    let void = counts.void(plan.seconds, plan.fault.is_silent());
+    // Some databases need more than 4 s for each restart.
+    let must_be_covered = matches!(plan.fault, Fault::DbStall | Fault::DbSilence);
+    let uncovered =
+        (must_be_covered && counts.covered == 0).then(|| "each fault took too long".into());
+    let void = counts.void(plan.seconds, plan.fault.is_silent()).or(uncovered);
     let mut violations = linearizability::check(&plan.checker, &path)?;
     let is_linearizable = violations.is_empty();
     violations.extend(find_violations(&history).iter().map(Violation::to_string));
@@ -113,14 +117,15 @@ fn record(plan: &Plan) -> Result<History, Error> {
         relayed: matches!(plan.fault, Fault::DbSilence | Fault::DbMixed),
     };
     let mut cluster = Cluster::start(site, plan.nodes, runtime.handle().clone())?;
-    let (holders, cursor) = if let Some(database) = plan.database {
+    let mut holders = None;
+    let mut cursor = "0".to_owned();
+    if let Some(database) = plan.database {
         cluster.http.recorder.event(Event::Database(database.limits()));
-        let holders = cluster.block_on(Holders::start(&cluster.http, plan.holders))?;
-        (Some(holders), latest_cursor(&cluster)?)
+        holders = Some(cluster.block_on(Holders::start(&cluster.http, plan.holders))?);
+        cursor = latest_cursor(&cluster)?;
     } else {
         cluster.watch();
-        (None, "0".to_owned())
-    };
+    }
     let clients = Clients::start(runtime.handle(), &cluster.http, plan.seed, &cursor);
     inject_faults(plan, &mut cluster)?;
     if plan.old_program.is_some() {
