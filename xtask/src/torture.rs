@@ -34,14 +34,15 @@ const INJECTED_BUGS: [(&str, &str); 5] = [
 /// What the short check over databases needs.
 pub(crate) const DATABASE_TOOLS: &[Tool] =
     &[GO, LIBSECCOMP, Tool::Database("mysql"), Tool::Database("postgres")];
-/// The databases of the full check, and the number of histories over each.
-const DATABASES: [(&str, usize); 6] = [
-    ("postgres", 30),
-    ("mariadb", 30),
-    ("mysql", 10),
-    ("etcd", 10),
-    ("zookeeper", 10),
-    ("redis", 10),
+/// The databases of the full check, the number of histories over each, and how many run at once. Two ensembles of ZooKeeper
+/// would overload two processors.
+const DATABASES: [(&str, usize, usize); 6] = [
+    ("postgres", 30, 2),
+    ("mariadb", 30, 2),
+    ("mysql", 10, 2),
+    ("etcd", 10, 2),
+    ("zookeeper", 10, 1),
+    ("redis", 10, 2),
 ];
 /// More than a check over one database uses, so that no two turns share a seed.
 const SEEDS_PER_TURN: usize = 100;
@@ -78,11 +79,11 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
                 run_command(debug_run(root, &format!("--database={database} {seed} {size}")))
             })
         }
-        ["--all"] => DATABASES.into_iter().try_for_each(|(database, histories)| {
-            let histories = format!("--histories={histories}");
+        ["--all"] => DATABASES.into_iter().try_for_each(|(database, histories, at_once)| {
+            let size = format!("--histories={histories} --side-by-side={at_once} --seconds=30");
             run(
                 root,
-                &["--database", database, &seed, &histories, "--seconds=30", "--side-by-side=2"],
+                &Vec::from_iter(["--database", database, &seed].into_iter().chain(size.split(' '))),
             )
         }),
         _ => Err("usage: cargo xtask database-faults [--all]".to_owned()),
