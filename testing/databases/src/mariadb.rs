@@ -1,5 +1,6 @@
 //! MariaDB: one server, or a primary and a replica.
 
+use std::path::Path;
 use std::process::Command;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -24,9 +25,6 @@ pub(crate) const DATABASE: Database = Database {
     },
 };
 
-/// The setting for a server whose disk can hang. In a file system in memory, it would write its log without system calls.
-pub const WITHOUT_MAPPED_LOG: &str = "--loose-innodb-log-file-mmap=OFF";
-
 /// The user that runs the server when it is started by root.
 const USER: &str = "mysql";
 /// Time limit for the port of a killed server to become free.
@@ -48,13 +46,23 @@ pub struct MariaDb {
 impl MariaDb {
     /// Creates and starts a server with additional settings (`--name=value`).
     pub fn start(settings: &[&str]) -> Result<Self, ServerError> {
-        needed("mariadb-install-db", PACKAGES)?;
-        retry(|| Self::try_to_start(settings))
+        Self::start_in(&std::env::temp_dir(), settings)
     }
 
-    fn try_to_start(settings: &[&str]) -> Result<Self, ServerError> {
+    /// Starts a server for a disk that can hang. `TMPDIR` may be in `/dev/shm`, where MariaDB writes its log without system
+    /// calls.
+    pub fn start_outside_shared_memory() -> Result<Self, ServerError> {
+        Self::start_in(Path::new("/tmp"), &[])
+    }
+
+    fn start_in(parent: &Path, settings: &[&str]) -> Result<Self, ServerError> {
+        needed("mariadb-install-db", PACKAGES)?;
+        retry(|| Self::try_to_start(parent, settings))
+    }
+
+    fn try_to_start(parent: &Path, settings: &[&str]) -> Result<Self, ServerError> {
         let (port, password) = (free_port(), password()?);
-        let server = Server::new(|directory| {
+        let server = Server::new_in(parent, |directory| {
             let data = directory.join("data");
             let mut install = Command::new("mariadb-install-db");
             install.args(["--no-defaults", "--skip-test-db", "--skip-name-resolve"]);

@@ -85,13 +85,21 @@ impl Server {
     pub fn new(
         command: impl FnOnce(&Path) -> Result<Command, ServerError>,
     ) -> Result<Self, ServerError> {
+        Self::new_in(&std::env::temp_dir(), command)
+    }
+
+    /// Like [`Self::new`], with the server's directory in `parent`.
+    pub(crate) fn new_in(
+        parent: &Path,
+        command: impl FnOnce(&Path) -> Result<Command, ServerError>,
+    ) -> Result<Self, ServerError> {
         if std::env::var_os(NO_DATABASES).is_some() {
             let remedy = "move this test into the module `databases` of its test program";
             return Err(ServerError::new("`cargo xtask test` starts no database", remedy));
         }
         let failed = |error| ServerError::new("creating a server's directory", error);
         // The supervisor deletes the directory.
-        let directory = TempDir::with_prefix("tenure-server-").map_err(failed)?.keep();
+        let directory = TempDir::with_prefix_in("tenure-server-", parent).map_err(failed)?.keep();
         let command = command(&directory)?;
         let mut shell = Command::new("sh");
         shell.args(["-c", SUPERVISOR, "keeper"]).arg(&directory);

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use clap::ValueEnum;
 use tenure_test_databases::disk::HangingDisk;
 use tenure_test_databases::etcd::Etcd;
-use tenure_test_databases::mariadb::{MariaDb, WITHOUT_MAPPED_LOG};
+use tenure_test_databases::mariadb::MariaDb;
 use tenure_test_databases::mysql::{self, MySql};
 use tenure_test_databases::postgres::Postgres;
 use tenure_test_databases::redis::{MASTER, Redis, SentinelGroup};
@@ -168,7 +168,7 @@ fn start_members(
             (url, Members::Postgres(postgres))
         }
         DatabaseKind::Mariadb => {
-            let mariadb = MariaDb::start(&[WITHOUT_MAPPED_LOG])?;
+            let mariadb = MariaDb::start_outside_shared_memory()?;
             let host = relays.hosts([mariadb.port]);
             let url = format!("mysql://{}@{host}/{}", mariadb.login(), mariadb.fresh_database()?);
             (url, Members::MariaDb(mariadb))
