@@ -67,7 +67,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     run_command(torture)
 }
 
-/// Injects each fault once into PostgreSQL and MariaDB, under the debug build. With `--all`, many times into each database.
+/// Injects four faults into PostgreSQL and MariaDB, under the debug build. With `--all`, all faults into each database.
 pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
     let seed = format!("--seed={}", turn::current(root)? * SEEDS_PER_TURN);
     match arguments {
@@ -75,8 +75,11 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
             tools::provide(DATABASE_TOOLS)?;
             rust_tests::build_program(root)?;
             ["postgres", "mariadb"].into_iter().try_for_each(|database| {
-                let size = "--histories=6 --side-by-side=2 --seconds=15 --holders=20";
-                run_command(debug_run(root, &format!("--database={database} {seed} {size}")))
+                let faults =
+                    "--fault=db-hang --fault=db-restart --fault=db-silence --fault=db-mixed";
+                let size = "--histories=4 --side-by-side=2 --seconds=15 --holders=20";
+                let options = format!("--database={database} {seed} {faults} {size}");
+                run_command(debug_run(root, &options))
             })
         }
         ["--all"] => DATABASES.into_iter().try_for_each(|(database, histories, at_once)| {
