@@ -1,7 +1,10 @@
 //! Injects each fault of a database, and repairs it again.
 
+use std::time::Duration;
+
 use rustix::process::Signal;
 use tenure_test_databases::relay::Silenced;
+use tenure_test_databases::wait_until;
 
 use super::Fault;
 use super::inject::{rest, start_again};
@@ -15,6 +18,8 @@ const MIXED: [Fault; 5] =
     [Fault::DbRestart, Fault::DbKill, Fault::DbHang, Fault::DbStall, Fault::DbSilence];
 /// The longest stall that holders must outlast, less the time that it takes to freeze and resume the members.
 const SHORT_STALL_MILLIS_MAX: u64 = 3_800;
+/// Busy servers send a request to their database within this time.
+const REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
 /// The servers that fail together with the database.
 #[derive(Default)]
@@ -44,7 +49,7 @@ pub(super) fn inject(
             rest(rng, 2_000, if is_alone { SHORT_STALL_MILLIS_MAX } else { 12_000 });
             database.resume()?;
         }
-        _ => {}
+        _ => await_silence(&database, cluster)?,
     }
     repair_servers(cluster, &victims, rng)?;
     cluster.http.recorder.event(Event::Repaired { is_single: is_alone });
@@ -79,6 +84,17 @@ fn crash(database: &Database, cluster: &Cluster) -> Result<(), Error> {
         cluster.http.recorder.event(Event::Effect { what });
     }
     database.start_again()
+}
+
+/// Clients need not notice a silent connection, so the history needs a proof of one.
+fn await_silence(database: &Database, cluster: &Cluster) -> Result<(), Error> {
+    let relay = database.relay()?;
+    // Without a running server, no request triggers the silence.
+    if wait_until("a request", REQUEST_INTERVAL_MAX, || relay.has_silenced()).is_ok() {
+        let what = "a connection has fallen silent".to_owned();
+        cluster.http.recorder.event(Event::Effect { what });
+    }
+    Ok(())
 }
 
 /// Kills or pauses each server, or leaves it alone.
