@@ -259,12 +259,20 @@ def test_task_that_stops_early_fails(project: Project) -> None:
 
 @stop_signals
 def test_celery_beat_resigns_at_a_signal(project: Project, locks: tenure.Tenure, number: signal.Signals) -> None:
-    project.write("shop.py", "")
+    # Celery can hang if the signal arrives while it opens its schedule, which it has done at `beat_init`.
+    shop = """
+        from celery.signals import beat_init
+
+        @beat_init.connect
+        def report_start(**_):
+            open("started", "w").close()
+    """
+    project.write("shop.py", shop)
     copy_recipes(project, "tasks.py")
     path = os.pathsep.join([str(Path(PROGRAM).parent), SCRIPTS, os.environ["PATH"]])
     project.variables.update(PATH=path, CELERY_BROKER_URL="memory://")
     project.start("sh", "-c", f"exec {only_block('sh')}")
-    eventually(lambda: list(project.directory.glob("celerybeat-schedule*")))
+    eventually((project.directory / "started").exists)
     assert locks.election("beat").leader()
     project.process.send_signal(number)
     project.process.wait(SOON)
