@@ -46,6 +46,11 @@ impl HeldCall {
         ScmpSyscall::from_name(name).is_ok_and(|call| call == self.request.data.syscall)
     }
 
+    /// The ID of the calling thread.
+    pub(crate) fn thread(&self) -> u32 {
+        self.request.pid
+    }
+
     /// Whether its first argument is the descriptor of a regular file. False if the caller runs as a user that this process
     /// may not inspect.
     pub(crate) fn is_about_file(&self) -> bool {

@@ -72,6 +72,8 @@ pub struct Counts {
     pub effects: usize,
     /// Faults of a database that holders had to outlast.
     pub covered: usize,
+    /// Of the new locks that were requested while the disk was slow, the percentage that came within 7 s.
+    pub served_percent: Option<usize>,
     /// Whether every reader of the feed got `resync`. Then it is unknown whether the feed was complete.
     pub unread: bool,
     /// For each killed node, the time until the first grant of a request that was sent after it.
@@ -107,8 +109,9 @@ impl Counts {
             delivered: history.calls.iter().map(delivered).sum(),
             refused: count(|a| matches!(a, Answer::Unavailable { .. } | Answer::Unsent)),
             unknown: count(|a| matches!(a, Answer::Unknown { .. })),
-            effects: events(|event| matches!(event, Event::Effect { .. })),
+            effects: events(|event| matches!(event, Event::Effect { .. } | Event::SlowdownEnded)),
             covered: service::covered_faults(history),
+            served_percent: service::served_percent(history),
             unread: feed::all_have_gaps(history),
             recoveries: recoveries(history),
         }

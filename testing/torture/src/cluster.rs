@@ -55,13 +55,17 @@ pub(crate) struct Site {
     pub(crate) proxied: bool,
     /// `None`: the built-in storage.
     pub(crate) database: Option<DatabaseKind>,
+    /// Whether the database has only one member.
+    pub(crate) unreplicated: bool,
     /// Whether there are relays between the servers and the database.
     pub(crate) relayed: bool,
+    /// How much longer a sync of the database takes while its disk is slow.
+    pub(crate) sync_delay: Duration,
 }
 
 /// All nodes, and how to reach them.
 pub(crate) struct Cluster {
-    site: Site,
+    pub(crate) site: Site,
     network: Option<Network>,
     pub(crate) nodes: BTreeMap<u64, Node>,
     /// After the nodes, so that it ends later.
@@ -78,7 +82,7 @@ impl Cluster {
     pub(crate) fn start(site: Site, count: u64, runtime: Handle) -> Result<Self, Error> {
         let network = if site.apart { Some(Network::build()?) } else { None };
         let proxies = site.proxied.then(Proxies::default);
-        let database = site.database.map(|kind| Database::start(kind, site.relayed));
+        let database = site.database.map(|kind| Database::start(kind, &site));
         let database = database.transpose()?.map(Arc::new);
         let http = Arc::new(HttpClient::new(Vec::new()));
         let nodes = BTreeMap::new();
@@ -280,16 +284,14 @@ impl Cluster {
         });
     }
 
-    /// Records each alert `TenureWritesLost` as a violation, because no fault of a database loses an acknowledged write.
-    pub(crate) fn record_alerts(&self) -> Result<(), Error> {
+    /// Records each time that a server has logged this event, which the fault does not justify, as a broken promise.
+    pub(crate) fn record_false_alerts(&self, event: &str, promise: &str) -> Result<(), Error> {
         for node in self.nodes.values() {
             let log =
                 std::fs::read(&node.server.log).map_err(|error| Error::new("a log", error))?;
-            for line in
-                String::from_utf8_lossy(&log).lines().filter(|it| it.contains("writes_lost"))
-            {
-                let what = line.to_owned();
-                self.http.recorder.event(Event::Unexpected { promise: "G14".to_owned(), what });
+            for line in String::from_utf8_lossy(&log).lines().filter(|it| it.contains(event)) {
+                let promise = promise.to_owned();
+                self.http.recorder.event(Event::Unexpected { promise, what: line.to_owned() });
             }
         }
         Ok(())

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use clap::ValueEnum;
-use tenure_test_databases::disk::HangingDisk;
+use tenure_test_databases::disk::FaultyDisk;
 use tenure_test_databases::etcd::Etcd;
 use tenure_test_databases::mariadb::MariaDb;
 use tenure_test_databases::mysql::{self, MySql};
@@ -13,11 +13,14 @@ use tenure_test_databases::relay::Relay;
 use tenure_test_databases::zookeeper::ZooKeeper;
 use tenure_test_databases::{Server, ServerError, loopback};
 
+use crate::cluster::Site;
 use crate::error::Error;
 use crate::history::DatabaseLimits;
 
 /// The members of etcd and of ZooKeeper.
 const MEMBERS: usize = 3;
+/// The user of PostgreSQL. A superuser would have no limit of connections.
+const POSTGRES_USER: &str = "locks";
 /// The default of the Sentinels, which no fault exceeds. So there is no failover, and Redis may lose no write.
 const DOWN_AFTER_MILLIS: &str = "30000";
 
@@ -41,7 +44,7 @@ pub enum DatabaseKind {
 /// A running database.
 pub(crate) struct Database {
     pub(crate) url: String,
-    pub(crate) disk: HangingDisk,
+    pub(crate) disk: FaultyDisk,
     members: Members,
     relays: Relays,
 }
@@ -74,9 +77,10 @@ impl DatabaseKind {
 
 impl Database {
     /// Starts a database. Only with relays can its connections fall silent.
-    pub(crate) fn start(kind: DatabaseKind, has_relays: bool) -> Result<Self, Error> {
-        let mut relays = Relays(has_relays.then(Vec::new));
-        let (disk, (url, members)) = HangingDisk::under(|| start_members(kind, &mut relays))?;
+    pub(crate) fn start(kind: DatabaseKind, site: &Site) -> Result<Self, Error> {
+        let mut relays = Relays(site.relayed.then(Vec::new));
+        let count = if site.unreplicated { 1 } else { MEMBERS };
+        let (disk, (url, members)) = FaultyDisk::under(|| start_members(kind, count, &mut relays))?;
         Ok(Database { url, disk, members, relays })
     }
 
@@ -100,6 +104,35 @@ impl Database {
 
     pub(crate) fn resume(&self) -> Result<(), Error> {
         self.on_all(Postgres::resume, Server::resume)
+    }
+
+    /// From now on, the servers get no new connection, as if another application took each free place at once.
+    pub(crate) fn refuse_connections(&self) -> Result<(), Error> {
+        match &self.members {
+            Members::Postgres(postgres) => postgres
+                .sql("postgres", &format!("ALTER USER {POSTGRES_USER} CONNECTION LIMIT 0"))?,
+            Members::MariaDb(mariadb) => {
+                mariadb.sql("", "ALTER USER tenure WITH MAX_USER_CONNECTIONS -1")?
+            }
+            _ => return Err(Error::new("refusing connections", "this database has no such limit")),
+        };
+        Ok(())
+    }
+
+    /// How many connections the servers have to PostgreSQL or MariaDB.
+    pub(crate) fn connections(&self) -> Result<u32, Error> {
+        let count = match &self.members {
+            Members::Postgres(postgres) => postgres.sql(
+                "postgres",
+                &format!("SELECT count(*) FROM pg_stat_activity WHERE usename = '{POSTGRES_USER}'"),
+            )?,
+            Members::MariaDb(mariadb) => mariadb.sql(
+                "",
+                "SELECT count(*) FROM information_schema.processlist WHERE user = 'tenure'",
+            )?,
+            _ => return Err(Error::new("counting connections", "this database has no such list")),
+        };
+        count.trim().parse().map_err(|error| Error::new("counting connections", error))
     }
 
     /// Starts all members after they were stopped or killed, and waits until they accept clients.
@@ -157,18 +190,24 @@ impl Relays {
 /// Returns the URL, too.
 fn start_members(
     kind: DatabaseKind,
+    count: usize,
     relays: &mut Relays,
 ) -> Result<(String, Members), ServerError> {
     Ok(match kind {
         DatabaseKind::Postgres => {
             let postgres = Postgres::start(&[])?;
             let host = relays.hosts([postgres.port]);
-            let url =
-                format!("postgres://{}@{host}/{}", postgres.login(), postgres.fresh_database()?);
+            let password = &postgres.password;
+            postgres
+                .sql("postgres", &format!("CREATE USER {POSTGRES_USER} PASSWORD '{password}'"))?;
+            postgres.sql("postgres", &format!("CREATE DATABASE locks OWNER {POSTGRES_USER}"))?;
+            let url = format!("postgres://{POSTGRES_USER}:{password}@{host}/locks");
             (url, Members::Postgres(postgres))
         }
         DatabaseKind::Mariadb => {
             let mariadb = MariaDb::start_outside_shared_memory()?;
+            // A new table with a file of its own grows page by page, and each step blocks it for several syncs.
+            mariadb.sql("", "SET GLOBAL innodb_file_per_table = OFF")?;
             let host = relays.hosts([mariadb.port]);
             let url = format!("mysql://{}@{host}/{}", mariadb.login(), mariadb.fresh_database()?);
             (url, Members::MariaDb(mariadb))
@@ -182,14 +221,19 @@ fn start_members(
             )
         }
         DatabaseKind::Etcd => {
-            let etcd = Etcd::start(MEMBERS)?;
+            let etcd = Etcd::start(count)?;
             let hosts = relays.hosts(etcd.members.iter().map(|member| member.port));
             (format!("etcd://{hosts}"), Members::Etcd(etcd))
         }
         DatabaseKind::Zookeeper => {
-            let zookeeper = ZooKeeper::start(MEMBERS)?;
+            let zookeeper = ZooKeeper::start(count)?;
             let hosts = relays.hosts(zookeeper.members.iter().map(|member| member.port));
             (format!("zookeeper://{hosts}"), Members::ZooKeeper(zookeeper))
+        }
+        DatabaseKind::Redis if count == 1 => {
+            let redis = Redis::start(&[])?;
+            let url = format!("redis://{}", relays.hosts([redis.port]));
+            (url, Members::Redis(SentinelGroup { servers: vec![redis], sentinels: Vec::new() }))
         }
         DatabaseKind::Redis => {
             let redis = SentinelGroup::start_routed(|master| relays.route(master))?;

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::cluster::Cluster;
 use crate::cluster::disk::Kind;
+use crate::database::DatabaseKind;
 use crate::error::Error;
 pub(crate) use inject::finish_upgrade;
 
@@ -63,7 +64,11 @@ pub enum Fault {
     DbStall,
     /// Let one or all connections to the database fall silent
     DbSilence,
-    /// Any fault of the database, for up to 12 s; servers may be paused or killed, too
+    /// Slow down each sync of the database for 30 s
+    DbSlow,
+    /// Let PostgreSQL or MariaDB refuse all new connections, and freeze it for 3.5 s
+    DbFull,
+    /// Restart, kill, hang, stall or silence, for up to 12 s; servers may be paused or killed, too
     DbMixed,
 }
 
@@ -83,9 +88,25 @@ impl Fault {
         self.comes_alone() || matches!(self, Fault::DbHang | Fault::DbMixed)
     }
 
+    /// Whether it can be injected into this database, or into the built-in storage (`None`).
+    pub fn applies_to(self, database: Option<DatabaseKind>) -> bool {
+        match self {
+            Fault::DbFull => {
+                matches!(database, Some(DatabaseKind::Postgres | DatabaseKind::Mariadb))
+            }
+            _ => self.is_of_database() == database.is_some(),
+        }
+    }
+
     /// Whether it is a fault of a database that the guarantee "One fault" names. Nothing else fails meanwhile.
     pub fn comes_alone(self) -> bool {
-        matches!(self, Fault::DbRestart | Fault::DbKill | Fault::DbStall | Fault::DbSilence)
+        self.keeps_connections()
+            || matches!(self, Fault::DbRestart | Fault::DbKill | Fault::DbSilence)
+    }
+
+    /// Whether the database only responds late, so that the servers have no reason to replace a connection.
+    pub fn keeps_connections(self) -> bool {
+        matches!(self, Fault::DbStall | Fault::DbSlow | Fault::DbFull)
     }
 
     /// Whether the nodes can share a network and a disk.
@@ -115,7 +136,12 @@ impl Fault {
     pub fn is_silent(self) -> bool {
         matches!(
             self,
-            Fault::Clock | Fault::Damage | Fault::Members | Fault::DiskFull | Fault::DbHang
+            Fault::Clock
+                | Fault::Damage
+                | Fault::Members
+                | Fault::DiskFull
+                | Fault::DbHang
+                | Fault::DbSlow
         )
     }
 

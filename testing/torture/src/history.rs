@@ -217,12 +217,14 @@ pub enum Event {
     Fault { what: String },
     /// The database and the servers run again. `is_single`: the guarantee "One fault" names this kind of fault, and nothing else has failed.
     Repaired { is_single: bool },
+    /// The disk of the database is fast again. Nothing else has failed.
+    SlowdownEnded,
     /// The fault is over.
     Healed,
     /// The library has told a holder with default settings to stop.
     HolderStopped { lock: String, why: String },
-    /// The library has failed or needed more than a second to acquire a new lock at this node, since `asked`.
-    NewLockLate { node: u64, asked: Moment, error: Option<String> },
+    /// The library has acquired a new lock at this node, or has failed to. It began at `asked`.
+    NewLock { node: u64, asked: Moment, error: Option<String> },
     /// Clients reach this node, but it cannot reach a majority…
     Isolated { node: u64 },
     /// …and from now on it may reach one again.

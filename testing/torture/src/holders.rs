@@ -1,5 +1,5 @@
 //! Programs that use the Rust library with its default settings. Most hold one lock all the time, and one for each node keeps
-//! taking new locks there. Only their failures are recorded.
+//! taking new locks there. The history has only the results.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,15 +10,14 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use crate::error::Error;
-use crate::history::{Event, Span};
+use crate::history::Event;
 use crate::http_client::{API_KEY, HttpClient};
+use crate::trial::Plan;
 
-/// The holders start one after the other within this time, so that their keep-alives do not arrive together.
-const START_TIME: Duration = Duration::from_secs(2);
+/// The holders start one after the other within the interval of their keep-alives, so that those arrive evenly.
+const START_TIME: Duration = Duration::from_secs(5);
 /// Between two new locks at one node.
-const NEW_LOCK_INTERVAL: Duration = Duration::from_millis(250);
-/// A new lock that takes longer is recorded.
-const NEW_LOCK_LATE: Span = Span::seconds(1);
+const NEW_LOCK_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time, the request for a new lock is given up.
 const NEW_LOCK_TIME_MAX: Duration = Duration::from_secs(30);
 /// Before a holder that got no lock tries again.
@@ -39,17 +38,19 @@ struct Program {
 }
 
 impl Holders {
-    /// Starts the programs, and waits until each of `count` holders has its lock. A holder knows all nodes.
-    pub(crate) async fn start(http: &Arc<HttpClient>, count: u32) -> Result<Self, Error> {
+    /// Starts the programs, and waits until each holder has its lock. A holder knows all nodes.
+    pub(crate) async fn start(http: &Arc<HttpClient>, plan: &Plan) -> Result<Self, Error> {
         let mut holders = Holders { is_over: watch::Sender::new(false), tasks: JoinSet::new() };
         let mut urls = Vec::new();
         for (node, url) in http.urls() {
-            let program = holders.connect(http, &url).await?;
-            holders.tasks.spawn(program.take_new_locks(node));
+            if !plan.only_holders {
+                let program = holders.connect(http, &url).await?;
+                holders.tasks.spawn(program.take_new_locks(node));
+            }
             urls.push(url);
         }
-        let mut turns = tokio::time::interval(START_TIME / count.max(1));
-        for number in 0..count {
+        let mut turns = tokio::time::interval(START_TIME / plan.holders.max(1));
+        for number in 0..plan.holders {
             turns.tick().await;
             urls.rotate_left(1);
             let program = holders.connect(http, &urls.join(",")).await?;
@@ -119,9 +120,7 @@ impl Program {
             Ok(result) => result.err().map(|error| error.to_string()),
             Err(elapsed) => Some(elapsed.to_string()),
         };
-        if error.is_some() || recorder.now() - asked > NEW_LOCK_LATE {
-            recorder.event(Event::NewLockLate { node, asked, error });
-        }
+        recorder.event(Event::NewLock { node, asked, error });
     }
 
     /// `None`: the history has ended first.

@@ -3,6 +3,7 @@
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::Parser;
 use tenure_torture::cycles::{self, Crash};
@@ -77,6 +78,9 @@ fn one(options: &Options, program: PathBuf, work: &Path) -> Result<bool, Error> 
         nodes: options.nodes.unwrap_or(3),
         database: options.database,
         holders: options.holders.unwrap_or_else(|| default_holders(options.seed)),
+        unreplicated: options.unreplicated,
+        only_holders: options.only_holders,
+        sync_delay: Duration::from_millis(options.sync_millis),
         seconds: options.seconds,
         program,
         old_program: old_program.map_err(|error| Error::new("--old-program", error))?,

@@ -14,7 +14,7 @@ use crate::fault::Fault;
 /// in which too little happened is void: it does not count, and is repeated with another seed.
 ///
 /// With --database, two or three servers share a real database, which gets the faults that begin with `db-`. Holders that
-/// use the library must then outlast each single fault of up to 4 s.
+/// use the library must then outlast each single fault of up to 4 s, and a slow disk.
 ///
 /// Requires Go, root and Debian's packages iproute2, nftables, faketime, xfsprogs and strace. With --loopback it requires
 /// only Go, and has fewer faults. With --database it requires only Go and that database.
@@ -35,9 +35,18 @@ pub struct Options {
     /// Let the nodes be servers that share this database
     #[arg(long, value_name = "NAME", conflicts_with_all = ["kills", "power_cuts", "injected_bug"])]
     pub database: Option<DatabaseKind>,
+    /// Give etcd, ZooKeeper or Redis only one member
+    #[arg(long, requires = "database")]
+    pub unreplicated: bool,
     /// Holders that use the library, over a database [default: 10 to 200, depending on the seed]
     #[arg(long, value_name = "N", requires = "database")]
     pub holders: Option<u32>,
+    /// Run only the holders, without the twenty clients and without new locks
+    #[arg(long, requires = "database")]
+    pub only_holders: bool,
+    /// How much longer each sync takes during the fault `db-slow`
+    #[arg(long, value_name = "MILLISECONDS", default_value_t = 200)]
+    pub sync_millis: u64,
     /// Number of histories
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub histories: u64,

@@ -10,7 +10,7 @@ use crate::trial::Outcome;
 /// The heading of the lines.
 pub(crate) fn heading() -> String {
     format!(
-        "{:>8}  {:<13} nodes  grants/s  leaders  expired contended delivered  refused  unknown  covered",
+        "{:>8}  {:<13} nodes  grants/s  leaders  expired contended delivered  refused  unknown  covered  served",
         "seed", "fault"
     )
 }
@@ -19,7 +19,7 @@ pub(crate) fn heading() -> String {
 pub(crate) fn line(outcome: &Outcome) -> String {
     let Outcome { seed, fault, nodes, counts, .. } = outcome;
     format!(
-        "{seed:>8}  {:<13} {nodes:>5} {:>9.1} {:>8} {:>8} {:>9} {:>9} {:>8} {:>8} {:>8}",
+        "{seed:>8}  {:<13} {nodes:>5} {:>9.1} {:>8} {:>8} {:>9} {:>9} {:>8} {:>8} {:>8} {:>7}",
         fault.name(),
         counts.grants_per_second,
         counts.leaders,
@@ -28,7 +28,8 @@ pub(crate) fn line(outcome: &Outcome) -> String {
         counts.delivered,
         counts.refused,
         counts.unknown,
-        counts.covered
+        counts.covered,
+        counts.served_percent.map_or("-".to_owned(), |served| format!("{served} %"))
     )
 }
 

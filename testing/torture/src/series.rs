@@ -141,12 +141,9 @@ pub fn run(options: &Options, program: PathBuf) -> Result<bool, Error> {
 }
 
 fn jobs(options: &Options) -> Result<VecDeque<Job>, Error> {
-    let fits_storage = |fault: &Fault| fault.is_of_database() == options.database.is_some();
+    let fits_storage = |fault: &Fault| fault.applies_to(options.database);
     if let Some(fault) = options.fault.iter().find(|fault| !fits_storage(fault)) {
-        return Err(Error::new(
-            fault.name(),
-            "the faults `db-…` need --database, and it has no others",
-        ));
+        return Err(Error::new(fault.name(), "it does not apply to this storage; see --help"));
     }
     let all = Fault::all().iter().copied().filter(fits_storage);
     let possible = all.filter(|fault| !options.loopback || fault.works_on_loopback()).collect();
@@ -159,7 +156,7 @@ fn jobs(options: &Options) -> Result<VecDeque<Job>, Error> {
 /// The number of nodes of a history, unless an option names it.
 fn default_nodes(options: &Options, seed: u64) -> u64 {
     match options.database {
-        // Not by the remainder of the seed, with which each of six faults would always get the same number.
+        // Not by the remainder of the seed, with which each of an even number of faults would always get the same number.
         Some(_) => fastrand::Rng::with_seed(seed).u64(2..=3),
         None if seed.is_multiple_of(3) => 5,
         None => 3,
@@ -217,6 +214,9 @@ impl Series<'_> {
         command.args(["--seconds", &self.options.seconds.to_string()]);
         command.args(self.options.database.map(|it| format!("--database={}", it.name())));
         command.args(self.options.holders.map(|holders| format!("--holders={holders}")));
+        command.args(self.options.unreplicated.then_some("--unreplicated"));
+        command.args(self.options.only_holders.then_some("--only-holders"));
+        command.arg(format!("--sync-millis={}", self.options.sync_millis));
         command.arg("--checker").arg(&self.checker);
         command.args(self.options.injected_bug.iter().map(|bug| format!("--injected-bug={bug}")));
         if let Some(old) = &self.options.old_program {

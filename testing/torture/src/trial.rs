@@ -39,8 +39,14 @@ pub struct Plan {
     pub nodes: u64,
     /// The database that the nodes share; `None`: they have the built-in storage.
     pub database: Option<DatabaseKind>,
+    /// Whether etcd, ZooKeeper or Redis has only one member.
+    pub unreplicated: bool,
     /// The number of holders that use the library, over a database.
     pub holders: u32,
+    /// Whether the holders are the only load.
+    pub only_holders: bool,
+    /// How much longer a sync takes during [`Fault::DbSlow`].
+    pub sync_delay: Duration,
     /// How long the clients work.
     pub seconds: u64,
     /// The program `tenure`.
@@ -86,11 +92,13 @@ pub fn run(plan: &Plan) -> Result<Outcome, Error> {
     write_down(&history, &path)?;
     let counts = Counts::of(&history);
     // Some databases need more than 4 s for each restart.
-    let must_be_covered = matches!(plan.fault, Fault::DbStall | Fault::DbSilence);
+    let must_be_covered = plan.fault.keeps_connections() || plan.fault == Fault::DbSilence;
     let uncovered =
         (must_be_covered && counts.covered == 0).then(|| "each fault took too long".into());
-    let void = counts.void(plan.seconds, plan.fault.is_silent()).or(uncovered);
-    let mut violations = linearizability::check(&plan.checker, &path)?;
+    let idle = counts.void(plan.seconds, plan.fault.is_silent()).filter(|_| !plan.only_holders);
+    let void = idle.or(uncovered);
+    let mut violations =
+        if plan.only_holders { Vec::new() } else { linearizability::check(&plan.checker, &path)? };
     let is_linearizable = violations.is_empty();
     violations.extend(find_violations(&history).iter().map(Violation::to_string));
     let list = plan.work.join("violations.log");
@@ -115,18 +123,25 @@ fn record(plan: &Plan) -> Result<History, Error> {
         proxied: plan.fault == Fault::Proxy,
         database: plan.database,
         relayed: matches!(plan.fault, Fault::DbSilence | Fault::DbMixed),
+        unreplicated: plan.unreplicated,
+        sync_delay: plan.sync_delay,
     };
     let mut cluster = Cluster::start(site, plan.nodes, runtime.handle().clone())?;
     let mut holders = None;
     let mut cursor = "0".to_owned();
     if let Some(database) = plan.database {
         cluster.http.recorder.event(Event::Database(database.limits()));
-        holders = Some(cluster.block_on(Holders::start(&cluster.http, plan.holders))?);
+        holders = Some(cluster.block_on(Holders::start(&cluster.http, plan))?);
         cursor = latest_cursor(&cluster)?;
     } else {
         cluster.watch();
     }
-    let clients = Clients::start(runtime.handle(), &cluster.http, plan.seed, &cursor);
+    if let Some(database) = cluster.database.as_ref().filter(|_| plan.fault == Fault::DbFull) {
+        // Before the clients begin, so that the servers have as few connections as on a quiet day.
+        database.refuse_connections()?;
+    }
+    let clients = (!plan.only_holders)
+        .then(|| Clients::start(runtime.handle(), &cluster.http, plan.seed, &cursor));
     inject_faults(plan, &mut cluster)?;
     if plan.old_program.is_some() {
         cluster.http.recorder.event(Event::Fault { what: "upgrade".to_owned() });
@@ -137,9 +152,15 @@ fn record(plan: &Plan) -> Result<History, Error> {
     cluster.http.recorder.event(Event::FaultsEnded);
     if let Some(holders) = holders {
         cluster.block_on(holders.finish());
-        cluster.record_alerts()?;
+        // No fault of a database loses an acknowledged write.
+        cluster.record_false_alerts("writes_lost", "G14")?;
+        if plan.fault.keeps_connections() {
+            cluster.record_false_alerts("store_silent", "G13")?;
+        }
     }
-    cluster.block_on(clients.finish());
+    if let Some(clients) = clients {
+        cluster.block_on(clients.finish());
+    }
     Ok(cluster.http.recorder.take())
 }
 

@@ -1,6 +1,6 @@
 //! Injects each fault of a database, and repairs it again.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use tenure_test_databases::relay::Silenced;
@@ -18,6 +18,13 @@ const MIXED: [Fault; 5] =
     [Fault::DbRestart, Fault::DbKill, Fault::DbHang, Fault::DbStall, Fault::DbSilence];
 /// The longest stall that holders must outlast, less the time that it takes to freeze and resume the members.
 const SHORT_STALL_MILLIS_MAX: u64 = 3_800;
+/// The stall of [`Fault::DbFull`], which outlasts each time limit that is shorter than the budget.
+const FULL_STALL: Duration = Duration::from_millis(3_500);
+/// The database has noticed all closed connections after this time.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
+/// How long the disk stays slow, and how often the servers must report meanwhile that they are ready.
+const SLOW_TIME: Duration = Duration::from_secs(30);
+const READY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Busy servers send a request to their database within this time.
 const REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(1);
 
@@ -35,21 +42,35 @@ pub(super) fn inject(
     rng: &mut fastrand::Rng,
 ) -> Result<(), Error> {
     let database = cluster.database.clone().ok_or(Error::new(fault.name(), "no --database"))?;
+    match fault {
+        Fault::DbSlow => slow_down(&database, cluster),
+        Fault::DbFull => stall_while_full(&database, cluster)?,
+        _ => interrupt(fault, &database, cluster, rng)?,
+    }
+    Ok(())
+}
+
+fn interrupt(
+    fault: Fault,
+    database: &Database,
+    cluster: &mut Cluster,
+    rng: &mut fastrand::Rng,
+) -> Result<(), Error> {
     let is_alone = fault.comes_alone();
     let fault = if fault == Fault::DbMixed { MIXED[rng.usize(..MIXED.len())] } else { fault };
-    begin(fault, &database, rng)?;
+    begin(fault, database, rng)?;
     let victims = if is_alone { Victims::default() } else { fail_servers(cluster, rng)? };
     match fault {
         Fault::DbRestart | Fault::DbKill => {
             rest(rng, 0, if is_alone { 1_500 } else { 6_000 });
             database.start_again()?;
         }
-        Fault::DbHang => crash(&database, cluster)?,
+        Fault::DbHang => crash(database, cluster)?,
         Fault::DbStall => {
             rest(rng, 2_000, if is_alone { SHORT_STALL_MILLIS_MAX } else { 12_000 });
             database.resume()?;
         }
-        _ => await_silence(&database, cluster)?,
+        _ => await_silence(database, cluster)?,
     }
     repair_servers(cluster, &victims, rng)?;
     cluster.http.recorder.event(Event::Repaired { is_single: is_alone });
@@ -71,6 +92,41 @@ fn begin(fault: Fault, database: &Database, rng: &mut fastrand::Rng) -> Result<(
                 .silence_at("", if rng.bool() { Silenced::All } else { Silenced::One });
         }
         _ => unreachable!("{fault:?} is no single fault of a database"),
+    }
+    Ok(())
+}
+
+fn slow_down(database: &Database, cluster: &Cluster) {
+    let recorder = &cluster.http.recorder;
+    let began = Instant::now();
+    database.disk.slow_down(cluster.site.sync_delay);
+    while began.elapsed() < SLOW_TIME {
+        for node in cluster.http.nodes() {
+            if !cluster.block_on(cluster.http.is_ready(node)) {
+                let what = format!("node {node} is not ready, although its database responds");
+                recorder.event(Event::Unexpected { promise: "G13".to_owned(), what });
+            }
+        }
+        std::thread::sleep(READY_POLL_INTERVAL);
+    }
+    database.disk.repair();
+    recorder.event(Event::SlowdownEnded);
+}
+
+/// The database refuses new connections, so the servers must keep all that they have.
+fn stall_while_full(database: &Database, cluster: &Cluster) -> Result<(), Error> {
+    let recorder = &cluster.http.recorder;
+    let before = database.connections()?;
+    database.pause()?;
+    std::thread::sleep(FULL_STALL);
+    database.resume()?;
+    recorder.event(Event::Repaired { is_single: true });
+    std::thread::sleep(CLOSE_MAX);
+    let after = database.connections()?;
+    if after < before {
+        let what =
+            format!("the servers had {before} connections before a stall, and {after} after it");
+        recorder.event(Event::Unexpected { promise: "One fault".to_owned(), what });
     }
     Ok(())
 }

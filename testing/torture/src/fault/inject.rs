@@ -68,6 +68,8 @@ pub(super) fn inject(
         | Fault::DbHang
         | Fault::DbStall
         | Fault::DbSilence
+        | Fault::DbSlow
+        | Fault::DbFull
         | Fault::DbMixed => unreachable!("{fault:?} is a fault of a database"),
     }
 }

@@ -20,7 +20,7 @@ impl Written {
 
     fn new_lock(self, asked: u64, ended: u64, error: Option<&str>) -> Self {
         let error = error.map(str::to_owned);
-        self.event(ended, Event::NewLockLate { node: 1, asked: at(asked), error })
+        self.event(ended, Event::NewLock { node: 1, asked: at(asked), error })
     }
 }
 
@@ -43,6 +43,19 @@ fn new_lock_must_come_within_seven_seconds_of_the_fault() {
     short().new_lock(900, 11_900, None).passes();
     assert_eq!(short().new_lock(900, 12_100, None).breaks(), ["One fault"]);
     assert_eq!(short().new_lock(900, 2_000, Some("unavailable")).breaks(), ["One fault"]);
+}
+
+#[test]
+fn slow_disk_may_stop_no_holder_and_delay_only_some_new_locks() {
+    let slow = |served| {
+        let fault = Event::Fault { what: "any".into() };
+        let history = over_database().event(1_000, fault).event(31_000, Event::SlowdownEnded);
+        let history = (0..served).fold(history, |history, _| history.new_lock(2_000, 9_000, None));
+        history.new_lock(2_000, 9_100, None).new_lock(2_000, 3_000, Some("overloaded"))
+    };
+    slow(5).passes();
+    assert_eq!(slow(4).breaks(), ["One fault"]);
+    assert_eq!(slow(5).holder_stopped(20_000).breaks(), ["One fault"]);
 }
 
 #[test]
