@@ -9,12 +9,14 @@ mod table;
 
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 use std::{fs, io};
 
 use clap::{Parser, ValueEnum};
 use tenure_bench::BenchError;
 
 use crate::cycles::manual::ZONES;
+use crate::cycles::options::parse_delay;
 use crate::delays::disk::with_sync_delay;
 use crate::page::{self, Section};
 use crate::setting;
@@ -40,6 +42,12 @@ pub struct ClientOptions {
     /// What their workers do [default: all]
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     loads: Option<Vec<Load>>,
+    /// Time added to each sync [default: 1ms]
+    #[arg(long, value_name = "TIME", value_parser = parse_delay, conflicts_with = "write")]
+    sync_delay: Option<Duration>,
+    /// Time added to a round trip to PostgreSQL
+    #[arg(long, value_name = "TIME", value_parser = parse_delay, default_value = "0", conflicts_with = "write")]
+    round_trip: Duration,
     /// Only one round in place of three
     #[arg(long)]
     quick: bool,
@@ -76,7 +84,7 @@ pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
     for &setup in setups {
         for &language in options.languages.as_deref().unwrap_or(setup.languages()) {
             let compare = async || options.compare(server, setup, language).await;
-            all.extend(with_sync_delay(ZONES.sync, compare)?);
+            all.extend(with_sync_delay(options.sync_delay.unwrap_or(ZONES.sync), compare)?);
         }
     }
     println!("{}\n\n{setting}", table::all(&all));
@@ -110,7 +118,8 @@ impl ClientOptions {
         setup: Setup,
         language: Language,
     ) -> Result<Vec<Comparison>, BenchError> {
-        let servers = setup.start(server, self.beside_server.as_deref(), language).await?;
+        let servers =
+            setup.start(server, self.beside_server.as_deref(), language, self.round_trip).await?;
         let start = |checkout: &Path, at: &Endpoint| Program::start(checkout, language, at.clone());
         let mut programs = vec![start(".".as_ref(), &servers.own)?];
         if let Some(checkout) = &self.beside {

@@ -2,7 +2,7 @@
 
 pub(crate) mod manual;
 mod one_node;
-mod options;
+pub(crate) mod options;
 mod table;
 mod three_nodes;
 mod turns;

@@ -1,13 +1,15 @@
 //! The servers with which the libraries are measured.
 
 use std::any::Any;
+use std::net::SocketAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use clap::ValueEnum;
 use tenure_bench::BenchError;
 use tenure_bench::process::Process;
-use tenure_test_databases::Database;
 use tenure_test_databases::postgres::Postgres;
+use tenure_test_databases::{Database, loopback};
 
 use super::program::Language;
 use crate::cluster::MEMBERS;
@@ -71,9 +73,11 @@ impl Setup {
         program: &Path,
         other_build: Option<&Path>,
         language: Language,
+        round_trip: Duration,
     ) -> Result<Servers, BenchError> {
         let postgres = (self == Setup::Postgres).then(|| Postgres::start(&[]));
         let postgres = postgres.transpose().map_err(failed)?;
+        let postgres = postgres.map(|server| DistantPostgres::new(server, round_trip));
         let mut servers = self.start_tenure(program, postgres.as_ref()).await?;
         match (self, language, &postgres) {
             (Setup::OneNode, Language::Go, _) => {
@@ -82,7 +86,7 @@ impl Setup {
             }
             (Setup::ThreeNodes, Language::Go, _) => servers.add_etcd(MEMBERS).await?,
             (_, Language::Go, Some(postgres)) => {
-                let url = create_database(postgres)?;
+                let url = postgres.create_database()?;
                 servers.peers.push(Endpoint { library: TABLE, url, server: None });
             }
             _ => servers.add_redis()?,
@@ -99,14 +103,14 @@ impl Setup {
     async fn start_tenure(
         self,
         program: &Path,
-        postgres: Option<&Postgres>,
+        postgres: Option<&DistantPostgres>,
     ) -> Result<Servers, BenchError> {
         if self == Setup::ThreeNodes {
             return Servers::of_cluster(program).await;
         }
         let mariadb = Database::named("mysql").filter(|_| self == Setup::Mariadb);
         let mariadb = mariadb.map(Database::start).transpose().map_err(failed)?;
-        let store = postgres.map(create_database).transpose()?;
+        let store = postgres.map(DistantPostgres::create_database).transpose()?;
         let store = store.or_else(|| mariadb.as_ref().map(|it| it.url.clone()));
         let (server, _) = start_with_defaults(program, store.as_deref()).await?;
         Ok(Servers::new(server.options().url, Some(server.process()), (server, mariadb)))
@@ -146,8 +150,23 @@ impl Servers {
     }
 }
 
-/// Returns its URL. Two builds of Tenure in one database would act as two servers of one service.
-fn create_database(postgres: &Postgres) -> Result<String, BenchError> {
-    let database = postgres.fresh_database().map_err(failed)?;
-    Ok(format!("postgres://{}@127.0.0.1:{}/{database}", postgres.login(), postgres.port))
+/// PostgreSQL behind a network.
+struct DistantPostgres {
+    server: Postgres,
+    address: SocketAddr,
+    _network: Network,
+}
+
+impl DistantPostgres {
+    fn new(server: Postgres, round_trip: Duration) -> Self {
+        let mut network = Network::new(round_trip);
+        let address = network.route(loopback(server.port));
+        DistantPostgres { server, address, _network: network }
+    }
+
+    /// Returns its URL. Two builds of Tenure in one database would act as two servers of one service.
+    fn create_database(&self) -> Result<String, BenchError> {
+        let database = self.server.fresh_database().map_err(failed)?;
+        Ok(format!("postgres://{}@{}/{database}", self.server.login(), self.address))
+    }
 }

@@ -87,7 +87,7 @@ fn count_parser() -> RangedU64ValueParser<usize> {
     (1..=10_000).into()
 }
 
-fn parse_delay(text: &str) -> Result<Duration, String> {
+pub(crate) fn parse_delay(text: &str) -> Result<Duration, String> {
     let number = if text == "0" { Some(text) } else { text.strip_suffix("ms") };
     let delay = number.and_then(parse_seconds).map(|seconds| seconds / 1_000);
     let expected = || format!("expected 0, or milliseconds such as 0.5ms, at most {DELAY_MAX:?}");
