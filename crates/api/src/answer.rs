@@ -131,8 +131,8 @@ impl From<tenure_core::KeptAlive> for KeptAlive {
     fn from(kept: tenure_core::KeptAlive) -> Self {
         KeptAlive {
             ttl: Seconds(kept.ttl),
-            valid_for: sure(kept.ttl),
-            expires_in: Seconds(kept.ttl),
+            valid_for: sure(kept.expires_in),
+            expires_in: Seconds(kept.expires_in),
             lost: kept.lost.into_iter().map(LostEvent::from).collect(),
             recalled: kept.recalled.into_iter().map(RecalledEvent::from).collect(),
         }

@@ -200,6 +200,9 @@ pub struct SessionOpened {
 pub struct KeptAlive {
     /// The TTL of the session.
     pub ttl: Duration,
+    /// The time from the arrival of the command until the session expires. It is less than the TTL if the command has shared
+    /// the write of an earlier one.
+    pub expires_in: Duration,
     /// Grants that the session lost during the last two TTLs. They are repeated in each keep-alive, in case a
     /// response was lost.
     pub lost: Vec<LostGrant>,

@@ -30,6 +30,7 @@ use crate::metrics::Metrics;
 use crate::options::{Options, Scope, Settings};
 use crate::scheduler::{Flow, Flows};
 use crate::sessions::SessionStatus;
+use crate::sessions::Sharing;
 use crate::sessions::record::SESSIONS;
 use crate::status::DatabaseStatus;
 
@@ -107,16 +108,20 @@ impl Database {
     }
 
     /// Executes a keep-alive that no other work waits for. It may be delayed by about 250 ms, to share a write with others.
+    /// A repetition shares the write in flight, so the session may last for less than its TTL.
     pub fn keep_alive_periodically(
         &self,
         session: SessionHandle,
     ) -> BoxFuture<'_, Result<Reply, SubmitError>> {
-        let command = Command::KeepAlive { session };
+        let coordinator = &self.coordinator;
         Box::pin(async move {
-            match self.coordinator.sessions.wait_for_round(&session).await {
-                Some(flow) => self.coordinator.submit(&flow.into(), command).await,
-                None => self.submit(command).await,
-            }
+            let round = coordinator.sessions.wait_for_round(&session).await;
+            let flow =
+                round.unwrap_or_else(|| coordinator.locks.flow_of(&Command::KeepAlive { session }));
+            coordinator.accepts_commands()?;
+            let answer =
+                coordinator.keep_alive(&flow.into(), &session, Sharing::WriteInFlight).await;
+            answer.map(Reply::done)
         })
     }
 

@@ -12,6 +12,8 @@ pub enum InjectedBug {
     EndsWithoutWaiting,
     /// A validity period counts from the end of the write.
     PromisesFromAnswer,
+    /// A keep-alive that shares an earlier write counts the TTL from its own arrival.
+    SharesFromArrival,
     /// A grant that another coordinator wrote is reported without a write that confirms it.
     TellsUnconfirmed,
     /// A record that is created again starts with the first token.

@@ -48,6 +48,8 @@ use crate::sessions::index::LiveSessions;
 use crate::sessions::record::{SessionRecord, hash_of, session_key};
 use crate::timers::{TimerSubject, Timers};
 
+pub(crate) use keep_alive::Sharing;
+
 /// How long other coordinators wait before they release the locks of an ended session.
 pub(crate) const RELEASE_DELAY: Duration = Duration::from_millis(500);
 /// Ended sessions that a program without a server remembers. It does not observe their deletion.

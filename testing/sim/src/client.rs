@@ -15,9 +15,11 @@ mod redis_keys;
 mod resources;
 mod rows;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::try_join;
 use parking_lot::Mutex;
 use tenure_core::{
     Answer, Command, EndSession, EndedBy, OpenSession, Refusal, RequestName, SessionHandle,
@@ -211,36 +213,47 @@ impl Client {
         }
     }
 
-    /// Keeps a session alive for as long as the client uses it.
+    /// Keeps a session alive for as long as the client uses it. A late keep-alive is sent a second time.
     fn keep_alive(self, session: SessionHandle) {
         let node = self.node.clone();
         node.spawn(Box::pin(async move {
             let ttl = self.journal.lock().session_ttl;
             while self.journal.lock().session == Some(session) {
-                let sent = self.node.now();
-                let command = Command::KeepAlive { session };
-                match self.ask(command).await {
-                    Ok(Answer::KeptAlive(kept)) => {
-                        let until = sent + sure(kept.ttl);
-                        self.note_sure(session, until);
-                        let until = self.node.clock().true_time(until);
-                        self.deployment.checker.believe_session(session.id, until);
+                let mut first = pin!(self.send_keep_alive(session));
+                let sent = tokio::select! {
+                    biased;
+                    sent = &mut first => sent,
+                    () = self.node.sleep(ttl / 9) => {
+                        try_join(first, self.send_keep_alive(session)).await.map(drop)
                     }
-                    Ok(Answer::Refused(refusal)) => {
-                        self.note_refusal(&refusal);
-                        return;
-                    }
-                    _ => {}
+                };
+                if let Err(refusal) = sent {
+                    return self.note_refusal(&refusal);
                 }
                 self.node.sleep(ttl / 3).await;
             }
         }));
     }
 
+    async fn send_keep_alive(&self, session: SessionHandle) -> Result<(), Box<Refusal>> {
+        let sent = self.node.now();
+        match self.ask(Command::KeepAlive { session }).await {
+            Ok(Answer::KeptAlive(kept)) => {
+                let until = sent + sure(kept.expires_in);
+                self.note_sure(session, until);
+                let until = self.node.clock().true_time(until);
+                self.deployment.checker.believe_session(session.id, until);
+            }
+            Ok(Answer::Refused(refusal)) => return Err(refusal),
+            _ => {}
+        }
+        Ok(())
+    }
+
     fn note_sure(&self, session: SessionHandle, until: u64) {
         let mut journal = self.journal.lock();
         if journal.session == Some(session) {
-            journal.session_sure_until = until;
+            journal.session_sure_until = until.max(journal.session_sure_until);
         }
     }
 

@@ -203,7 +203,11 @@ impl Deployment {
         let answering = move |node: Node, backend: Arc<dyn Backend>| async move {
             let host = RequestHost::new(deployment, node, backend.format_version());
             let number = host.submitting(&command);
-            let answer = backend.submit(command).await.map(|reply| reply.answer);
+            let reply = match command {
+                Command::KeepAlive { session } => backend.keep_alive_periodically(session),
+                command => backend.submit(command),
+            };
+            let answer = reply.await.map(|reply| reply.answer);
             host.answered(number, answer.as_ref());
             answer
         };

@@ -139,7 +139,7 @@ impl Machine {
         }
         let lost = session.lost.iter().map(|(_, lost)| lost.clone()).collect();
         let recalled = self.recalled_of(handle.id);
-        Ok(Answer::KeptAlive(KeptAlive { ttl, lost, recalled }))
+        Ok(Answer::KeptAlive(KeptAlive { ttl, expires_in: ttl, lost, recalled }))
     }
 
     pub(super) fn recalled_of(&self, id: SessionId) -> Vec<RecalledGrant> {

@@ -8,6 +8,7 @@ use crate::answers::refused;
 use crate::coordinator::Coordinator;
 use crate::locks::worker::outcome::Reply;
 use crate::scheduler::Flows;
+use crate::sessions::Sharing;
 
 impl Coordinator {
     pub(crate) async fn submit(
@@ -15,12 +16,7 @@ impl Coordinator {
         flows: &Flows,
         command: Command,
     ) -> Result<Reply, SubmitError> {
-        if self.context.health.is_stopping() {
-            return Err(SubmitError::Unavailable(Unready::Stopping));
-        }
-        if self.context.health.is_outdated() {
-            return Err(SubmitError::Unavailable(Unready::StoreRefused));
-        }
+        self.accepts_commands()?;
         let at_lock = |name: LockName, command| async move {
             self.locks.submit_to_lock(&name, command).await
         };
@@ -40,7 +36,9 @@ impl Coordinator {
             Command::Release(release) => self.release(flows, *release).await?,
             Command::Cancel(cancel) => self.cancel(*cancel).await?,
             Command::OpenSession(open) => self.sessions.open(flows, &open).await?,
-            Command::KeepAlive { session } => self.keep_alive(flows, &session).await?,
+            Command::KeepAlive { session } => {
+                self.keep_alive(flows, &session, Sharing::LaterWrite).await?
+            }
             Command::EndSession(end) => self.end_session(flows, &end).await?,
             Command::PutKey(record) => self.put_key(*record).await?,
             Command::RemoveKey { name, .. } => self.remove_key(&name).await?,
@@ -64,6 +62,16 @@ impl Coordinator {
             | Command::Absent { .. } => Answer::Done,
         };
         Ok(Reply::done(answer))
+    }
+
+    pub(crate) fn accepts_commands(&self) -> Result<(), SubmitError> {
+        if self.context.health.is_stopping() {
+            return Err(SubmitError::Unavailable(Unready::Stopping));
+        }
+        if self.context.health.is_outdated() {
+            return Err(SubmitError::Unavailable(Unready::StoreRefused));
+        }
+        Ok(())
     }
 
     /// The rules see one record, so what concerns other locks is looked up here.

@@ -17,7 +17,7 @@ use crate::coordinator::Coordinator;
 use crate::locks::several::step::MultiLockStep;
 use crate::locks::several::visit::{OnRefusal, Visit};
 use crate::scheduler::Flows;
-use crate::sessions::SessionError;
+use crate::sessions::{SessionError, Sharing};
 
 impl Coordinator {
     /// The locks of a lease. If none is known here, reads the lock `name`, or catches up without a name.
@@ -176,7 +176,7 @@ impl Coordinator {
             let why = "cannot be set for a lock in a session, which has the session's TTL";
             return Ok(refused(Refusal::Invalid { field: "ttl", why }));
         }
-        match self.sessions.extend(flows, handle).await {
+        match self.sessions.extend(flows, handle, Sharing::LaterWrite).await {
             Ok((until, ttl)) => {
                 let expires_in = until.since(self.context.now());
                 Ok(Answer::Renewed(Renewed::of_session(ttl, expires_in)))

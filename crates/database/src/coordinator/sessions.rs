@@ -12,9 +12,10 @@ use tenure_runtime::Moment;
 use crate::answers::{partial_error, refused};
 use crate::context::REQUEST_TIMEOUT;
 use crate::coordinator::Coordinator;
+use crate::injected_bug::InjectedBug;
 use crate::scheduler::{Flow, Flows};
 use crate::sessions::record::SessionRecord;
-use crate::sessions::{RELEASE_DELAY, SessionError, SessionStatus};
+use crate::sessions::{RELEASE_DELAY, SessionError, SessionStatus, Sharing};
 
 /// Delay before an expired session whose end could not be written is checked again.
 const END_RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -27,14 +28,19 @@ impl Coordinator {
         &self,
         flows: &Flows,
         handle: &SessionHandle,
+        sharing: Sharing,
     ) -> Result<Answer, SubmitError> {
-        let (ttl, lost) = match self.sessions.keep_alive(flows, handle).await {
-            Ok(kept) => kept,
+        let arrived_at = self.context.now();
+        let (until, ttl) = match self.sessions.extend(flows, handle, sharing).await {
+            Ok(extended) => extended,
             Err(SessionError::Submit(error)) => return Err(error),
             Err(SessionError::Ended(end)) => return Ok(refused(Refusal::SessionEnded(end))),
         };
+        let has_bug = self.context.has(InjectedBug::SharesFromArrival);
+        let expires_in = if has_bug { ttl } else { until.since(arrived_at).min(ttl) };
+        let lost = self.sessions.recently_lost(handle.id, ttl);
         let recalled = self.locks.recalled_of_session(handle.id);
-        Ok(Answer::KeptAlive(KeptAlive { ttl, lost, recalled }))
+        Ok(Answer::KeptAlive(KeptAlive { ttl, expires_in, lost, recalled }))
     }
 
     /// Called by a timer: ends an expired session, releases the locks of an ended one, and schedules its deletion.

@@ -12,7 +12,7 @@ use crate::answers::refused;
 use crate::conditional_write::WriteOutcome;
 use crate::scheduler::Flows;
 use crate::sessions::record::{SessionRecord, hash_of};
-use crate::sessions::{SessionError, Sessions};
+use crate::sessions::{SessionError, Sessions, Sharing};
 
 impl Sessions {
     /// Opens a session. If the client chose a request id, the session's id and secret are derived from it, so that a
@@ -92,7 +92,7 @@ impl Sessions {
         handle: SessionHandle,
         open: &OpenSession,
     ) -> Result<Answer, SubmitError> {
-        match self.extend(flows, &handle).await {
+        match self.extend(flows, &handle, Sharing::LaterWrite).await {
             Ok((until, ttl)) => {
                 if ttl != open.ttl {
                     return Ok(refused(Refusal::RequestIdReused));

@@ -19,6 +19,15 @@ use crate::sessions::{SessionError, Sessions};
 const RECORD_CHANGED: SessionError =
     SessionError::Submit(SubmitError::Unavailable(Unready::Overloaded));
 
+/// Which write of its session a keep-alive may take for its own, if it has waited for that write.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Sharing {
+    /// One that began after its arrival. That proves that the session was alive then.
+    LaterWrite,
+    /// Also the one that was in flight at its arrival. The session then lasts for less than the TTL from there.
+    WriteInFlight,
+}
+
 impl Sessions {
     /// Waits for the end of the current [`Round`], and returns its flow. `None`: this keep-alive joins none.
     pub(crate) async fn wait_for_round(&self, handle: &SessionHandle) -> Option<Flow> {
@@ -44,6 +53,7 @@ impl Sessions {
         &self,
         flows: &Flows,
         handle: &SessionHandle,
+        sharing: Sharing,
     ) -> Result<(Moment, Duration), SessionError> {
         self.check(flows, handle)
             .await
@@ -51,7 +61,7 @@ impl Sessions {
             .map_err(SessionError::Ended)?;
         let is_of_round = flows.most_urgent().activity == Activity::KeepAliveRound;
         let own = self.keep_alive_flow(handle.id).into();
-        self.write_keep_alive(if is_of_round { flows } else { &own }, handle.id).await
+        self.write_keep_alive(if is_of_round { flows } else { &own }, handle.id, sharing).await
     }
 
     /// Like [`Self::extend`], for a client that has proved its identity by something other than the session's secret.
@@ -59,7 +69,7 @@ impl Sessions {
         &self,
         id: SessionId,
     ) -> Result<(Moment, Duration), SessionError> {
-        self.write_keep_alive(&self.keep_alive_flow(id).into(), id).await
+        self.write_keep_alive(&self.keep_alive_flow(id).into(), id, Sharing::LaterWrite).await
     }
 
     /// For all that holds the `keep_alive_mutex` of a session, because its keep-alives wait for that.
@@ -71,13 +81,13 @@ impl Sessions {
         &self,
         flows: &Flows,
         id: SessionId,
+        sharing: Sharing,
     ) -> Result<(Moment, Duration), SessionError> {
         let requested_at = self.context.now();
         let entry = self.entry(id);
+        let valid_until_before = entry.state.lock().valid_until;
         let _guard = entry.keep_alive_mutex.lock().await;
-        if self.context.now().since(requested_at) >= REQUEST_TIMEOUT {
-            return Err(SessionError::Submit(SubmitError::Unavailable(Unready::StoreDown)));
-        }
+        let has_waited_too_long = self.context.now().since(requested_at) >= REQUEST_TIMEOUT;
         loop {
             let row = self.row(flows, id, &entry).await.map_err(SessionError::Submit)?;
             let Some((revision, record)) = row else {
@@ -87,10 +97,16 @@ impl Sessions {
                 return Err(SessionError::Ended(end));
             }
             let started_at = self.context.now();
-            // Requests that have waited share a keep-alive that began after their arrival.
+            let is_shared = |until: &Moment| match sharing {
+                Sharing::LaterWrite => *until > requested_at + record.ttl,
+                Sharing::WriteInFlight => Some(*until) > valid_until_before,
+            };
             let fresh = entry.state.lock().fresh_keep_alive(started_at);
-            if let Some(until) = fresh.filter(|until| *until > requested_at + record.ttl) {
+            if let Some(until) = fresh.filter(is_shared) {
                 return Ok((until, record.ttl));
+            }
+            if has_waited_too_long {
+                return Err(SessionError::Submit(SubmitError::Unavailable(Unready::StoreDown)));
             }
             let raised = u64::from(!self.context.has(InjectedBug::KeepsAliveWithoutRaising));
             let keep_alives = record.keep_alives + raised;
@@ -136,7 +152,7 @@ impl Sessions {
         if let Some(validity) = self.known_alive(handle, &entry)? {
             return Ok(validity);
         }
-        let (until, _) = self.extend(flows, handle).await?;
+        let (until, _) = self.extend(flows, handle, Sharing::WriteInFlight).await?;
         let validity = entry.state.lock().validity(handle.id, handle.secret, until);
         validity.ok_or(RECORD_CHANGED)
     }
@@ -204,14 +220,9 @@ impl Sessions {
         }
     }
 
-    /// Extends a session. Returns its TTL and the grants that it lost recently.
-    pub(crate) async fn keep_alive(
-        &self,
-        flows: &Flows,
-        handle: &SessionHandle,
-    ) -> Result<(Duration, Vec<LostGrant>), SessionError> {
-        let (_, ttl) = self.extend(flows, handle).await?;
-        let entry = self.entry(handle.id);
+    /// The grants that a keep-alive reports as lost.
+    pub(crate) fn recently_lost(&self, id: SessionId, ttl: Duration) -> Vec<LostGrant> {
+        let entry = self.entry(id);
         let mut state = entry.state.lock();
         let mut lost = state.lost_since(self.context.now(), ttl * 2);
         let written = state.row.iter().flat_map(|(_, record)| &record.lost);
@@ -220,6 +231,6 @@ impl Sessions {
             .filter(|unreported| !lost.contains(unreported));
         let unreported: Vec<LostGrant> = unreported.cloned().collect();
         lost.extend(unreported);
-        Ok((ttl, lost))
+        lost
     }
 }

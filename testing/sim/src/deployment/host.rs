@@ -200,7 +200,7 @@ impl RequestHost {
                 checker.promised_session(opened.session.id, until);
             }
             (Subject::KeepAlive(id), Answer::KeptAlive(kept)) => {
-                checker.promised_session(id, self.arrived + sure(kept.ttl));
+                checker.promised_session(id, self.arrived + sure(kept.expires_in));
             }
             (Subject::KeepAlive(_), Answer::Refused(refusal))
                 if **refusal != Refusal::SessionEnded(SessionEnd::Closed) =>

@@ -16,7 +16,7 @@ use crate::store::{Commit, SimStore};
 use crate::world::Node;
 
 /// Every bug that can be injected into locks.
-pub const LOCK_BUGS: [InjectedBug; 12] = [
+pub const LOCK_BUGS: [InjectedBug; 13] = [
     InjectedBug::EndsWithoutWaiting,
     InjectedBug::PromisesFromAnswer,
     InjectedBug::TellsUnconfirmed,
@@ -29,6 +29,7 @@ pub const LOCK_BUGS: [InjectedBug; 12] = [
     InjectedBug::AnswersFromCache,
     InjectedBug::AnswersLate,
     InjectedBug::DeletesPagesEarly,
+    InjectedBug::SharesFromArrival,
 ];
 
 /// Every bug that can be injected into tables.

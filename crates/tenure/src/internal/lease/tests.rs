@@ -157,7 +157,12 @@ fn a_recall_can_overtake_its_grant() {
 #[test]
 fn default_session_has_the_spare_time_of_the_budget() {
     use tenure_core::budget::{SESSION_TTL_DEFAULT as TTL, SPARE, default_grace};
-    let kept = tenure_core::KeptAlive { ttl: TTL, lost: Vec::new(), recalled: Vec::new() };
+    let kept = tenure_core::KeptAlive {
+        ttl: TTL,
+        expires_in: TTL,
+        lost: Vec::new(),
+        recalled: Vec::new(),
+    };
     let valid_for = tenure_api::KeptAlive::from(kept).valid_for.get();
     let promised = Validity::of(at(0.0), Duration::ZERO, valid_for);
     let lease = LeaseMachine::new(LeaseKind::Session, TTL, default_grace(TTL), promised, at(0.0));
