@@ -162,6 +162,10 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.interceptor.allows_batches() && self.store.skips_locked_rows()
     }
 
+    fn commits_in_turn(&self) -> bool {
+        self.interceptor.allows_batches() && self.store.commits_in_turn()
+    }
+
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
         let Some(first) = keys.first().filter(|_| self.interceptor.allows_batches()) else {
             return Ok(vec![None; keys.len()]);

@@ -129,6 +129,12 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
+    /// Whether a batch keeps other writes waiting until its commit is durable, whatever their keys. More than one batch at a
+    /// time then gains nothing.
+    fn commits_in_turn(&self) -> bool {
+        false
+    }
+
     /// Reads different keys in one call, each like [`get`](Store::get). Returns a result for each, in their order.
     /// `None`: the key was skipped, and must be read alone.
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {

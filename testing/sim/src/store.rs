@@ -323,6 +323,10 @@ impl Store for SimStore {
         self.faults().counts_per_key && self.batch_keys_max() > 1
     }
 
+    fn commits_in_turn(&self) -> bool {
+        self.skips_locked_rows()
+    }
+
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
         self.0.world.count("batches of reads");
         let keys = self.skip_some(keys, |key| key).into_iter();

@@ -66,6 +66,7 @@ pub(super) struct MySql {
     durable: DurableCounters,
     /// Whether the user can call the procedure for batches.
     has_batches: bool,
+    has_binary_log: bool,
     warnings: Vec<String>,
 }
 
@@ -117,12 +118,17 @@ impl Tables for MySql {
         self.has_batches
     }
 
+    /// InnoDB frees the counters before its own sync, but after that of a binary log.
+    fn commits_in_turn(&self) -> bool {
+        self.has_batches && self.has_binary_log
+    }
+
     fn id(&self) -> &str {
         &self.id
     }
 
     async fn check_connections(&self) -> bool {
-        self.pool.check_idle().await;
+        self.pool.check().await;
         true
     }
 

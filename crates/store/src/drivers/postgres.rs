@@ -127,6 +127,10 @@ impl Tables for Postgres {
         true
     }
 
+    fn commits_in_turn(&self) -> bool {
+        true
+    }
+
     fn id(&self) -> &str {
         &self.id
     }
@@ -142,7 +146,7 @@ impl Tables for Postgres {
     }
 
     async fn check_connections(&self) -> bool {
-        self.pool.check_idle().await;
+        self.pool.check().await;
         true
     }
 

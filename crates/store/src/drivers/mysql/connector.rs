@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use sqlx::error::DatabaseError;
 use sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, query_as};
 
@@ -105,5 +106,10 @@ impl Connect for MySqlConnector {
 
     fn is_not_primary(error: &sqlx::Error) -> bool {
         statements::is_missing_key(error) || role::is_read_only_error(error)
+    }
+
+    /// `innodb_lock_wait_timeout`. The procedures roll back after any error.
+    fn is_wait_timeout(error: &dyn DatabaseError) -> bool {
+        statements::error_number(error) == 1205
     }
 }

@@ -25,6 +25,10 @@ impl MySqlSettings {
         Ok(MySqlSettings(settings.into_iter().collect()))
     }
 
+    pub(super) fn has_binary_log(&self) -> bool {
+        !matches!(self.get("log_bin"), "" | "0" | "OFF")
+    }
+
     fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
@@ -33,7 +37,7 @@ impl MySqlSettings {
     pub(super) fn unsupported(&self) -> Option<String> {
         let takes_back = "a crash can lose acknowledged writes: set";
         let (flush, sync) = (self.get("innodb_flush_log_at_trx_commit"), self.get("sync_binlog"));
-        let is_logged = !matches!(self.get("log_bin"), "" | "0" | "OFF");
+        let is_logged = self.has_binary_log();
         let packet = self.get("max_allowed_packet");
         let why = if flush != "1" {
             format!("innodb_flush_log_at_trx_commit is {flush}, so {takes_back} it to 1")

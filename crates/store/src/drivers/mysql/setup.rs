@@ -29,18 +29,20 @@ pub(super) async fn open(url: &StoreUrl) -> Result<MySql, OpenError> {
         let has_batches = has_batches.map_err(|error| failed(url, &error))?;
         // The connection is not needed any more, so errors do not matter.
         let _ = connection.close().await;
-        Ok::<_, OpenError>((settings.warnings(url.hosts.len()), id, has_batches))
+        Ok::<_, OpenError>((settings, id, has_batches))
     });
     let late = |_| OpenError::Unavailable {
         url: url.to_string(),
         why: format!("no answer within {:?}", options.timeout),
     };
-    let (warnings, id, has_batches) = prepared.await.map_err(late)??;
+    let (settings, id, has_batches) = prepared.await.map_err(late)??;
+    let warnings = settings.warnings(url.hosts.len());
+    let has_binary_log = settings.has_binary_log();
     let low_marks = LowMarks::default();
     let connector = MySqlConnector { hosts, low_marks: low_marks.clone() };
     let pool = Pool::new(connector, options.connections_max, options.timeout);
     let durable = DurableCounters::new(MySql::PARTITIONS + 1);
-    Ok(MySql { id, options, pool, low_marks, durable, has_batches, warnings })
+    Ok(MySql { id, options, pool, low_marks, durable, has_batches, has_binary_log, warnings })
 }
 
 pub(super) fn open_error(url: &StoreUrl, error: ConnectError) -> OpenError {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::future::try_join;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use sqlx::error::DatabaseError;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row, raw_sql};
 
@@ -160,5 +161,10 @@ impl Connect for PgConnector {
 
     fn is_not_primary(error: &sqlx::Error) -> bool {
         PgHost::is_not_primary(error)
+    }
+
+    /// `lock_timeout` and `statement_timeout`. The only explicit transaction, the barrier, reports its errors otherwise.
+    fn is_wait_timeout(error: &dyn DatabaseError) -> bool {
+        matches!(error.code().as_deref(), Some("55P03" | "57014"))
     }
 }

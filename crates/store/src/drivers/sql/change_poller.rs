@@ -133,12 +133,13 @@ impl<T: Tables> Shared<T> {
 }
 
 /// Polls the counters: often after a poll has found a change, and otherwise less often.
-pub(crate) async fn poll<T: Tables>(shared: &Shared<T>, fastest: Duration, slowest: Duration) {
+pub(crate) async fn poll<T: Tables>(shared: &Arc<Shared<T>>, fastest: Duration, slowest: Duration) {
     let mut pause = fastest;
     let mut timeout = WatchTimeout::new();
     loop {
         // Errors are ignored: the next poll follows.
-        let is_quiet = timeout.run(&shared.tables, shared.refresh()).await != Ok(true);
+        let is_quiet =
+            timeout.run(shared, |shared| async move { shared.refresh().await }).await != Ok(true);
         pause = if is_quiet { (pause * 3 / 2).min(slowest) } else { fastest };
         tokio::time::sleep(jittered(pause)).await;
     }

@@ -1,8 +1,11 @@
 //! A pool of connections. A connection returns to the pool only after a complete request. If an error, a timeout or a
 //! cancelled caller interrupts a request, its connection is closed, and the server rolls the transaction back.
 //!
-//! A new connection needs many round trips. So a request that finds no idle connection opens one, but takes whichever
-//! comes first: that one, or one that another request has finished with.
+//! A new connection needs many round trips, and the database may have none to give. So a request that finds no idle
+//! connection opens one, but takes whichever comes first: that one, or one that another request has finished with.
+
+#[cfg(any(feature = "mysql", feature = "postgres"))]
+mod check;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -15,13 +18,16 @@ use parking_lot::Mutex;
 use sqlx::error::DatabaseError;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, SemaphorePermit, oneshot};
 use tokio::time::error::Elapsed;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::error_text::{database_message, error_message};
 use crate::error::StoreError;
 
 /// Connections that were idle for longer are closed: a firewall may have dropped them.
 const IDLE_MAX: Duration = Duration::from_secs(120);
+
+/// Delay before a request tries again to open a connection, while the pool has others.
+const REOPEN_DELAY: Duration = Duration::from_millis(250);
 
 /// Attempts of a write that the database rolled back because of concurrent transactions.
 const ATTEMPTS_MAX: usize = 5;
@@ -42,6 +48,11 @@ pub(crate) trait Connect: Send + Sync + 'static {
     /// Whether the server reports that it is no longer the primary. Then nothing was executed, and another server has
     /// to be used.
     fn is_not_primary(_error: &sqlx::Error) -> bool {
+        false
+    }
+
+    /// Whether the server has given up a wait, as after a stall, and has left no transaction open. The connection is kept.
+    fn is_wait_timeout(_error: &dyn DatabaseError) -> bool {
         false
     }
 }
@@ -86,16 +97,20 @@ pub(crate) struct Pool<C: Connect> {
     connect: Arc<C>,
     timeout: Duration,
     /// One for each request that has a connection or is about to get one. Other requests wait here, in order.
-    permits: Semaphore,
+    permits: Arc<Semaphore>,
     /// One for each further connection that may be opened.
     vacancies: Arc<Semaphore>,
     idle: Arc<Idle<C::Connection>>,
+    /// Held while the pool may exceed its limit by one connection.
+    #[cfg(any(feature = "mysql", feature = "postgres"))]
+    extension: Arc<Semaphore>,
 }
 
 struct Open<T> {
     connection: T,
     target: Option<(u64, u64)>,
     _vacancy: OwnedSemaphorePermit,
+    _count: Arc<()>,
 }
 
 struct Idle<T> {
@@ -104,6 +119,8 @@ struct Idle<T> {
     added: Notify,
     /// How often the connections were dropped after a failure.
     clears: AtomicU64,
+    /// Each open connection, idle or not, has a reference to it.
+    open_count: Arc<()>,
 }
 
 /// A connection from the pool, and the deadline of the request.
@@ -149,13 +166,16 @@ impl<C: Connect> Pool<C> {
         Pool {
             connect: Arc::new(connect),
             timeout,
-            permits: Semaphore::new(connections_max),
+            permits: Arc::new(Semaphore::new(connections_max)),
             vacancies: Arc::new(Semaphore::new(connections_max)),
             idle: Arc::new(Idle {
                 connections: Mutex::default(),
                 added: Notify::new(),
                 clears: AtomicU64::new(0),
+                open_count: Arc::default(),
             }),
+            #[cfg(any(feature = "mysql", feature = "postgres"))]
+            extension: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -194,28 +214,6 @@ impl<C: Connect> Pool<C> {
         Err(StoreError::Unavailable(why.into()))
     }
 
-    /// Replaces the idle connections that are silent by a new one. No request gets one until it has answered its ping.
-    #[cfg(any(feature = "mysql", feature = "postgres"))]
-    pub(crate) async fn check_idle(&self)
-    where
-        C::Connection: sqlx::Connection,
-    {
-        let clears = self.idle.clears.load(Ordering::Relaxed);
-        let idle = std::mem::take(&mut *self.idle.connections.lock());
-        let pings = idle.into_iter().map(|(_, mut open)| async move {
-            if sqlx::Connection::ping(&mut open.connection).await.is_ok() {
-                self.idle.add_unless_cleared(open, clears);
-            }
-        });
-        let pings = futures::future::join_all(pings);
-        let target = self.connect.target();
-        if let Some(connection) = crate::drivers::silence::detect(pings, self.connection()).await
-            && let Ok(vacancy) = self.vacancies.clone().try_acquire_owned()
-        {
-            self.idle.add_unless_cleared(Open { connection, target, _vacancy: vacancy }, clears);
-        }
-    }
-
     async fn take_until(&self, deadline: Instant) -> Result<PooledConnection<'_, C>, ConnectError> {
         let busy = |_| {
             ConnectError::Timeout(format!(
@@ -229,9 +227,7 @@ impl<C: Connect> Pool<C> {
         let open = tokio::select! {
             biased;
             idle = self.next_idle() => idle,
-            opened = timeout_at(deadline, self.open()) => {
-                opened.map_err(|_| no_connection_within(self.timeout))??
-            }
+            opened = self.open_until(deadline) => opened?,
         };
         Ok(PooledConnection { pool: self, open, deadline, _permit: permit })
     }
@@ -247,6 +243,20 @@ impl<C: Connect> Pool<C> {
         }
     }
 
+    /// A failure counts only if the pool has no connection that could become idle.
+    async fn open_until(&self, deadline: Instant) -> Result<Open<C::Connection>, ConnectError> {
+        loop {
+            let opened = timeout_at(deadline, self.open()).await;
+            let opened = opened.map_err(|_| no_connection_within(self.timeout))?;
+            let retry_at = Instant::now() + REOPEN_DELAY;
+            let has_others = Arc::strong_count(&self.idle.open_count) > 1;
+            if opened.is_ok() || !has_others || retry_at >= deadline {
+                return opened;
+            }
+            sleep_until(retry_at).await;
+        }
+    }
+
     /// If the caller stops waiting, the new connection becomes an idle one.
     async fn open(&self) -> Result<Open<C::Connection>, ConnectError> {
         let vacancy = self.vacancies.clone().acquire_owned().await;
@@ -259,7 +269,12 @@ impl<C: Connect> Pool<C> {
         tokio::spawn(async move {
             let target = connect.target();
             let connected = connect_within(&*connect, timeout).await;
-            let opened = connected.map(|connection| Open { connection, target, _vacancy: vacancy });
+            let opened = connected.map(|connection| Open {
+                connection,
+                target,
+                _vacancy: vacancy,
+                _count: idle.open_count.clone(),
+            });
             if let Err(Ok(unclaimed)) = sender.send(opened) {
                 idle.add_unless_cleared(unclaimed, clears);
             }
@@ -287,9 +302,10 @@ impl<T> Idle<T> {
         connections.pop().map(|(_, open)| open)
     }
 
-    fn clear(&self) {
+    /// Drops the connections that have not responded since this time.
+    fn clear(&self, since: Instant) {
         self.clears.fetch_add(1, Ordering::Relaxed);
-        self.connections.lock().clear();
+        self.connections.lock().retain(|(responded_at, _)| *responded_at > since);
     }
 }
 
@@ -303,26 +319,36 @@ impl<C: Connect> PooledConnection<'_, C> {
     }
 
     /// Returns the connection to the pool after a complete request, or closes it. After a lost connection, the idle
-    /// ones are closed, too.
+    /// ones are closed, too. After a timeout, those stay that have responded meanwhile.
     pub(crate) fn finish<T>(
         self,
         result: Result<Result<T, sqlx::Error>, Elapsed>,
     ) -> Result<T, QueryError> {
-        let lost = match result {
+        let Pool { idle, timeout, .. } = self.pool;
+        match result {
             Ok(Ok(result)) => {
-                self.pool.idle.add(self.open);
-                return Ok(result);
+                idle.add(self.open);
+                Ok(result)
             }
             Ok(Err(error)) if C::is_not_primary(&error) => {
-                self.pool.idle.clear();
-                return Err(QueryError::NotPrimary(error_message(&error)));
+                idle.clear(Instant::now());
+                Err(QueryError::NotPrimary(error_message(&error)))
             }
-            Ok(Err(sqlx::Error::Database(error))) => return Err(QueryError::Database(error)),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer within {:?}", self.pool.timeout),
-        };
-        self.pool.idle.clear();
-        Err(QueryError::ConnectionLost(lost))
+            Ok(Err(sqlx::Error::Database(error))) => {
+                if C::is_wait_timeout(&*error) {
+                    idle.add(self.open);
+                }
+                Err(QueryError::Database(error))
+            }
+            Ok(Err(error)) => {
+                idle.clear(Instant::now());
+                Err(QueryError::ConnectionLost(error.to_string()))
+            }
+            Err(_) => {
+                idle.clear(self.deadline - *timeout);
+                Err(QueryError::ConnectionLost(format!("no answer within {timeout:?}")))
+            }
+        }
     }
 }
 
@@ -340,7 +366,7 @@ fn no_connection_within(timeout: Duration) -> ConnectError {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::{AtomicBool, AtomicUsize};
 
     use futures::FutureExt;
     use futures::future::join_all;
@@ -352,14 +378,20 @@ mod tests {
 
     /// Its connections are their numbers, from 0.
     #[derive(Default)]
-    struct SlowDatabase(AtomicUsize);
+    struct SlowDatabase {
+        opened: AtomicUsize,
+        is_full: AtomicBool,
+    }
 
     #[async_trait]
     impl Connect for SlowDatabase {
         type Connection = usize;
 
         async fn connect(&self) -> Result<usize, ConnectError> {
-            let number = self.0.fetch_add(1, Ordering::Relaxed);
+            if self.is_full.load(Ordering::Relaxed) {
+                return Err(ConnectError::Unsuitable("too many connections".into()));
+            }
+            let number = self.opened.fetch_add(1, Ordering::Relaxed);
             // Paused clock.
             tokio::time::sleep(CONNECT_TIME).await;
             Ok(number)
@@ -398,7 +430,7 @@ mod tests {
     async fn connections_that_are_being_opened_count_against_the_limit() {
         let pool = pool_with_one_idle(3).await;
         join_all((0..200).map(|_| request(&pool))).await;
-        assert_eq!(pool.connect.0.load(Ordering::Relaxed), 3);
+        assert_eq!(pool.connect.opened.load(Ordering::Relaxed), 3);
     }
 
     #[tokio::test(start_paused = true)]
@@ -409,6 +441,43 @@ mod tests {
         assert!(failed.is_err());
         tokio::time::sleep(CONNECT_TIME).await;
         assert_eq!(request(&pool).await, 2);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn refused_connection_fails_a_request_only_if_the_pool_has_none() {
+        let pool = pool_with_one_idle(10).await;
+        pool.connect.is_full.store(true, Ordering::Relaxed);
+        assert_eq!(tokio::join!(request(&pool), request(&pool)), (0, 0));
+
+        drop(pool.take().await);
+        let began = Instant::now();
+        assert!(matches!(pool.take().await, Err(ConnectError::Unsuitable(_))));
+        assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn timeout_spares_the_connections_that_have_responded_meanwhile() {
+        let pool = pool_with_one_idle(10).await;
+        let silent = pool.take().await.unwrap();
+        assert_eq!(request(&pool).await, 1);
+        let result = timeout_at(silent.deadline(), std::future::pending::<Result<(), _>>()).await;
+        assert!(silent.finish(result).is_err());
+        assert_eq!(request(&pool).await, 1);
+    }
+
+    #[cfg(any(feature = "mysql", feature = "postgres"))]
+    #[tokio::test(start_paused = true)]
+    async fn full_pool_has_one_more_connection_until_the_time_limit() {
+        let pool = pool_with_one_idle(1).await;
+        let busy = pool.take().await.unwrap();
+        pool.extend_if_full();
+        assert_eq!(tokio::join!(request(&pool), request(&pool)), (1, 1));
+
+        busy.finish(Ok(Ok(()))).unwrap();
+        tokio::time::sleep(pool.timeout).await;
+        assert_eq!(Arc::strong_count(&pool.idle.open_count), 1 + 1);
+        assert_eq!(pool.permits.available_permits(), 1);
+        assert_eq!(pool.vacancies.available_permits(), 0);
     }
 
     #[tokio::test(start_paused = true)]

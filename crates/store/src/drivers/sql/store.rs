@@ -172,6 +172,10 @@ impl<T: Tables> Store for SqlStore<T> {
         self.0.tables.skips_locked_rows()
     }
 
+    fn commits_in_turn(&self) -> bool {
+        self.0.tables.commits_in_turn()
+    }
+
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
         Ok(self.read(keys).await?.into_iter().map(Some).collect())
     }

@@ -142,6 +142,11 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
         false
     }
 
+    /// See [`Store::commits_in_turn`](crate::Store::commits_in_turn).
+    fn commits_in_turn(&self) -> bool {
+        false
+    }
+
     /// See [`Store::upgrade_layout`](crate::Store::upgrade_layout).
     async fn upgrade_layout(&self) -> Result<(), StoreError> {
         Ok(())

@@ -83,7 +83,7 @@ impl<T: Tables> ChangeReader<T> {
         let positions = partitions::read(from, shared.tables.id(), T::PARTITIONS)?;
         let (updates, poller) = (shared.newest.subscribe(), shared.poller());
         let mut timeout = WatchTimeout::new();
-        while timeout.run(&shared.tables, shared.refresh()).await.is_err() {
+        while timeout.run(&shared, |shared| async move { shared.refresh().await }).await.is_err() {
             tokio::time::sleep(jittered(RETRY_DELAY)).await;
         }
         Some(ChangeReader {
@@ -139,9 +139,11 @@ impl<T: Tables> ChangeReader<T> {
             return Ok(true);
         }
         let (partitions, limit) = (after.len(), CHANGES_READ_MAX.min(ROWS_MAX / after.len()));
-        let range = ChangeRange { prefix: &self.prefix, after, limit };
-        let read =
-            self.timeout.run(&self.shared.tables, self.shared.tables.changes(&range)).await?;
+        let prefix = self.prefix.clone();
+        let read = self.timeout.run(&self.shared, |shared| async move {
+            shared.tables.changes(&ChangeRange { prefix: &prefix, after, limit }).await
+        });
+        let read = read.await?;
         if read.len() != partitions {
             return Err(StopReason::Resync);
         }

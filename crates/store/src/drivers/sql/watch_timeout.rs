@@ -1,10 +1,11 @@
 //! The time limit for the reads of watches. They have no caller that would notice a silent connection.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::tables::Tables;
+use super::tables::{Shared, Tables};
 use crate::error::StoreError;
 use crate::limits::WATCH_READ_TIMEOUT_MIN;
 
@@ -16,17 +17,22 @@ impl WatchTimeout {
         WatchTimeout(WATCH_READ_TIMEOUT_MIN)
     }
 
-    /// Giving up a read closes its connection, which also makes room in a pool whose connections are all silent.
-    pub(super) async fn run<T>(
+    /// A read that takes too long goes on in the background, because interrupting it would close its connection.
+    pub(super) async fn run<D: Tables, T: Send + 'static, F>(
         &mut self,
-        tables: &impl Tables,
-        read: impl Future<Output = Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
+        shared: &Arc<Shared<D>>,
+        read: impl FnOnce(Arc<Shared<D>>) -> F,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>> + Send + 'static,
+    {
+        let mut read = Box::pin(read(shared.clone()));
         let began = Instant::now();
-        let result = timeout(self.0, read).await;
+        let result = timeout(self.0, &mut read).await;
         self.0 = (2 * began.elapsed()).max(WATCH_READ_TIMEOUT_MIN);
         if result.is_err() {
-            tables.check_connections().await;
+            tokio::spawn(read);
+            shared.tables.check_connections().await;
         }
         result.unwrap_or_else(|_| Err(StoreError::Unavailable("no answer in time".into())))
     }

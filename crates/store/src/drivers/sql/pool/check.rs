@@ -1,0 +1,65 @@
+//! Gives a late call a connection that works. None is closed before its replacement is ready.
+
+use std::sync::atomic::Ordering;
+
+use futures::future::join_all;
+use sqlx::Connection;
+use tokio::time::{sleep, timeout};
+
+use super::{Connect, Open, Pool};
+use crate::drivers::silence;
+
+impl<C: Connect> Pool<C> {
+    /// Replaces the idle connections that are silent by a new one. No request gets one until it has answered its ping.
+    pub(crate) async fn check(&self)
+    where
+        C::Connection: Connection,
+    {
+        self.extend_if_full();
+        let clears = self.idle.clears.load(Ordering::Relaxed);
+        let unchecked = std::mem::take(&mut *self.idle.connections.lock());
+        let pings = unchecked.into_iter().map(|(_, mut open)| {
+            let idle = self.idle.clone();
+            async move {
+                if open.connection.ping().await.is_ok() {
+                    idle.add_unless_cleared(open, clears);
+                }
+            }
+        });
+        // In a task, so that they go on if the database refuses the new connection.
+        let mut pings = tokio::spawn(timeout(self.timeout, join_all(pings)));
+        let target = self.connect.target();
+        let Some(connection) = silence::detect(&mut pings, self.connection()).await else { return };
+        pings.abort();
+        // Their connections are closed by then.
+        let _ = pings.await;
+        if let Ok(_vacancy) = self.vacancies.clone().try_acquire_owned() {
+            let open = Open { connection, target, _vacancy, _count: self.idle.open_count.clone() };
+            self.idle.add_unless_cleared(open, clears);
+        }
+    }
+
+    /// Busy connections take no ping, and may all be silent. So a full pool allows one more, until their time limit.
+    pub(super) fn extend_if_full(&self) {
+        if self.permits.available_permits() > 0 {
+            return;
+        }
+        let Ok(extension) = self.extension.clone().try_acquire_owned() else { return };
+        self.permits.add_permits(1);
+        self.vacancies.add_permits(1);
+        let permits = self.permits.clone();
+        let vacancies = self.vacancies.clone();
+        let idle = self.idle.clone();
+        let time_limit = self.timeout;
+        tokio::spawn(async move {
+            let _extension = extension;
+            sleep(time_limit).await;
+            permits.acquire().await.expect("the pool's semaphore is never closed").forget();
+            if vacancies.available_permits() == 0 {
+                idle.connections.lock().pop();
+            }
+            drop(idle);
+            vacancies.acquire().await.expect("the pool's semaphore is never closed").forget();
+        });
+    }
+}
