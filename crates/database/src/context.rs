@@ -15,7 +15,7 @@ use crate::maintenance_timers::MaintenanceTimers;
 use crate::metrics::Metrics;
 use crate::options::{Scope, Settings};
 use crate::record::{Author, BASE_FORMAT, BadRecord};
-use crate::scheduler::{Batcher, Flows, Hedger, Scheduler, WriteAttempt, Writer};
+use crate::scheduler::{Batcher, Flows, Hedger, Lane, Scheduler, WriteAttempt, Writer};
 use crate::status::Health;
 
 /// How long a request is tried before its caller gets an error.
@@ -80,12 +80,18 @@ impl Context {
     ) -> Self {
         let capabilities = store.capabilities();
         let reached = Arc::new(ReachedLimits::default());
+        // The batch that has the counters needs a connection, too.
+        let (write_lane, calls_max) = match store.commits_in_turn() {
+            true => (Lane::Counters, store.calls_max().saturating_sub(1)),
+            false => (Lane::Connections, store.calls_max()),
+        };
         let scheduler =
-            Arc::new(Scheduler::new(store.calls_max(), runtime.clone(), reached.clone()));
+            Arc::new(Scheduler::new(calls_max.max(1), runtime.clone(), reached.clone()));
         let hedger = Arc::new(Hedger::new(store.clone(), runtime.clone()));
+        let writer = Arc::new(Writer::new(hedger.clone()));
         Context {
-            reads: Batcher::new(hedger.clone(), scheduler.clone()),
-            writes: Batcher::new(Arc::new(Writer::new(hedger.clone())), scheduler.clone()),
+            reads: Batcher::new(hedger.clone(), scheduler.clone(), Lane::Connections),
+            writes: Batcher::new(writer, scheduler.clone(), write_lane),
             hedger,
             batch_keys_max: store.batch_keys_max(),
             write_batches_from: match capabilities.driver {
@@ -231,11 +237,7 @@ impl Context {
             let attempt = Box::pin(self.writes.execute(flows, &write, self.batch_writes_max()));
             match attempt.await? {
                 WriteAttempt::Sent(written) => return Ok(written),
-                WriteAttempt::Unknown => {
-                    return Err(
-                        StoreError::Unknown("it was late, and was sent twice".into()).into()
-                    );
-                }
+                WriteAttempt::Unknown => return Err(CallError::SentTwice),
                 WriteAttempt::Blocked => {}
             }
             if self.now() >= deadline || self.health.is_stopping() {
@@ -263,7 +265,7 @@ impl Context {
 
     /// Records whether the database answered a request.
     pub(crate) fn note_response<T>(&self, result: &Result<T, CallError>) {
-        if matches!(result, Err(CallError::Overloaded)) {
+        if matches!(result, Err(CallError::Overloaded | CallError::SentTwice)) {
             return;
         }
         let answered = matches!(result, Ok(_) | Err(CallError::Store(StoreError::Refused(_))));
@@ -323,7 +325,7 @@ impl Context {
 /// The error for the caller of a request whose read failed.
 pub(crate) fn read_error(error: CallError) -> SubmitError {
     SubmitError::Unavailable(match error {
-        CallError::Overloaded => Unready::Overloaded,
+        CallError::Overloaded | CallError::SentTwice => Unready::Overloaded,
         CallError::Store(StoreError::Refused(why)) => {
             tracing::warn!(event = "read_refused", why);
             Unready::StoreRefused

@@ -35,13 +35,19 @@ pub enum OpenError {
 pub(crate) enum CallError {
     /// The scheduler had no room, and has not sent the call. That says nothing about the health of the database.
     Overloaded,
+    /// A write was late, and either it or its copy may have been executed. That says nothing about the database either.
+    SentTwice,
     Store(StoreError),
 }
 
 impl CallError {
     /// Whether the call may have been executed.
     pub(crate) fn is_unknown(&self) -> bool {
-        matches!(self, CallError::Store(error) if error.is_unknown())
+        match self {
+            CallError::Overloaded => false,
+            CallError::SentTwice => true,
+            CallError::Store(error) => error.is_unknown(),
+        }
     }
 }
 
@@ -68,6 +74,7 @@ impl From<CallError> for OpenError {
             CallError::Overloaded => {
                 StoreError::Unavailable("too many requests wait for it; try again".into())
             }
+            CallError::SentTwice => StoreError::Unknown("it was late, and was sent twice".into()),
             CallError::Store(error) => error,
         })
     }

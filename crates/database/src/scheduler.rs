@@ -17,6 +17,8 @@
 //! is offered. This is priority inheritance: a renewal that arrives behind an acquire of the same lock speeds up that
 //! acquire.
 //!
+//! If the database commits batches of writes in turn, they wait for another kind of slot, of which there is only one ([`Lane::Counters`]).
+//!
 //! A call fails without being sent if all its flows are full, or if it gets no slot within `WAIT_MAX`. Once it has a
 //! slot, it runs to its end, even if its caller leaves. A driver closes the connection of an interrupted call, and a
 //! new connection takes many round trips, so a few clients with short timeouts would slow down all others. `hedger.rs`
@@ -30,6 +32,8 @@ mod flow;
 mod hedger;
 mod queue;
 
+use std::mem;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
@@ -56,9 +60,20 @@ pub(crate) struct Scheduler {
     runtime: Arc<dyn Runtime>,
     reached: Arc<ReachedLimits>,
     calls_max: usize,
-    queue: Mutex<CallQueue<oneshot::Sender<()>>>,
+    /// For each [`Lane`].
+    queues: [Mutex<CallQueue<oneshot::Sender<()>>>; 2],
     last_number: AtomicU64,
     successes: AtomicU64,
+}
+
+/// What limits the calls that run at once.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// The connections of the driver.
+    Connections,
+    /// The counters of an SQL database. A batch of writes locks most of them until it has committed, so further batches would
+    /// only wait there, where priorities do not count. So one runs at a time, unless its connection may be silent.
+    Counters,
 }
 
 /// A call that needs a slot.
@@ -75,8 +90,12 @@ struct Call<'a> {
 /// passes the slot on to the next call.
 struct CallSlot {
     scheduler: Arc<Scheduler>,
+    lane: Lane,
     flow: Flow,
     order: CallOrder,
+    /// After this time, the call goes on without its slot.
+    time_max: Option<Duration>,
+    is_passed_on: bool,
 }
 
 impl Scheduler {
@@ -85,8 +104,15 @@ impl Scheduler {
         runtime: Arc<dyn Runtime>,
         reached: Arc<ReachedLimits>,
     ) -> Self {
-        let queue = Mutex::new(CallQueue::new(calls_max));
-        Scheduler { runtime, reached, calls_max, queue, last_number: 0.into(), successes: 0.into() }
+        let queues = [calls_max, 1].map(|slots| Mutex::new(CallQueue::new(slots)));
+        Scheduler {
+            runtime,
+            reached,
+            calls_max,
+            queues,
+            last_number: 0.into(),
+            successes: 0.into(),
+        }
     }
 
     /// Waits for a slot, and runs the call in it. Reads and writes of single keys use a [`Batcher`] instead.
@@ -95,7 +121,7 @@ impl Scheduler {
         flows: &Flows,
         call: impl Future<Output = Result<T, StoreError>> + Send + 'static,
     ) -> Result<T, CallError> {
-        let slot = self.slot(&self.call(flows, false)).await?;
+        let mut slot = self.slot(Lane::Connections, &self.call(flows, false)).await?;
         run_detached(&*self.runtime, async move { slot.run(call).await }).await?
     }
 
@@ -107,8 +133,8 @@ impl Scheduler {
         Call { flows, order, deadline: self.runtime.now() + WAIT_MAX, successes }
     }
 
-    async fn slot(self: &Arc<Self>, call: &Call<'_>) -> Result<CallSlot, CallError> {
-        match self.runtime.until(call.deadline, self.wait(call.flows, call.order)).await {
+    async fn slot(self: &Arc<Self>, lane: Lane, call: &Call<'_>) -> Result<CallSlot, CallError> {
+        match self.runtime.until(call.deadline, self.wait(lane, call.flows, call.order)).await {
             Some(Some(slot)) => return Ok(slot),
             Some(None) => self.reached.count("database_queue", QUEUED_MAX),
             None if self.successes.load(Relaxed) == call.successes => {
@@ -122,20 +148,33 @@ impl Scheduler {
 
     /// Queues the call in each of its flows, also in those that are added meanwhile, and returns the first slot.
     /// `None`: the queues of all these flows are full.
-    async fn wait(self: &Arc<Self>, flows: &Flows, order: CallOrder) -> Option<CallSlot> {
+    async fn wait(
+        self: &Arc<Self>,
+        lane: Lane,
+        flows: &Flows,
+        order: CallOrder,
+    ) -> Option<CallSlot> {
+        let slot_in = |flow| CallSlot {
+            scheduler: self.clone(),
+            lane,
+            flow,
+            order,
+            time_max: None,
+            is_passed_on: false,
+        };
         // `slots` holds only queue positions. The first to start becomes the slot, and the others are dropped.
         let (mut slots, mut starts, mut tried) = (Vec::new(), Vec::new(), 0);
         loop {
             let flow_added = flows.flow_added();
             while let Some(flow) = flows.flow(tried) {
                 tried += 1;
-                let mut queue = self.queue.lock();
+                let mut queue = self.queues[lane as usize].lock();
                 if queue.try_start(&flow) {
-                    return Some(CallSlot { scheduler: self.clone(), flow, order });
+                    return Some(slot_in(flow));
                 }
                 let (sender, start) = oneshot::channel();
                 if queue.push(&flow, order, sender) {
-                    slots.push(CallSlot { scheduler: self.clone(), flow, order });
+                    slots.push(slot_in(flow));
                     starts.push(start);
                 }
             }
@@ -163,21 +202,40 @@ async fn run_detached<T: Send + 'static>(
 
 impl CallSlot {
     async fn run<T>(
-        &self,
+        &mut self,
         call: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, CallError> {
-        let result = call.await;
+        let mut call = pin!(call);
+        let runtime = &self.scheduler.runtime;
+        let in_time = match self.time_max {
+            None => Some(call.as_mut().await),
+            Some(time_max) => runtime.until(runtime.now() + time_max, call.as_mut()).await,
+        };
+        let result = match in_time {
+            Some(result) => result,
+            None => {
+                self.pass_on();
+                call.await
+            }
+        };
         self.scheduler.successes.fetch_add(u64::from(result.is_ok()), Relaxed);
         result.map_err(CallError::Store)
+    }
+
+    fn pass_on(&mut self) {
+        if mem::replace(&mut self.is_passed_on, true) {
+            return;
+        }
+        let next = self.scheduler.queues[self.lane as usize].lock().end(&self.flow, self.order);
+        if let Some(start) = next {
+            // If the next call has just been cancelled, dropping its `CallSlot` passes the slot on again.
+            let _ = start.send(());
+        }
     }
 }
 
 impl Drop for CallSlot {
     fn drop(&mut self) {
-        let next = self.scheduler.queue.lock().end(&self.flow, self.order);
-        if let Some(start) = next {
-            // If the next call has just been cancelled, dropping its `CallSlot` passes the slot on again.
-            let _ = start.send(());
-        }
+        self.pass_on();
     }
 }

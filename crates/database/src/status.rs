@@ -93,7 +93,7 @@ impl Health {
         self.update(|failures| match written {
             Ok(Written::At(_)) if is_creation => *failures = Failures::default(),
             Ok(Written::At(_)) => failures.writes = 0,
-            Ok(Written::Conflict) => {}
+            Ok(Written::Conflict) | Err(CallError::SentTwice) => {}
             Err(CallError::Store(error)) if error.is_full() => failures.full = Some(error.clone()),
             Err(CallError::Store(StoreError::Refused(_))) => failures.has_refused = true,
             Err(_) => failures.writes = failures.writes.saturating_add(1),

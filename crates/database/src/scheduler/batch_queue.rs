@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use tenure_runtime::Moment;
 use tenure_store::BATCH_BYTES_MAX;
 
-use crate::scheduler::delays::batch_delay;
+use crate::scheduler::delays::{batch_delay, delays_others};
 use crate::scheduler::flow::Flow;
 
 /// Identifies a request, and orders those that wait.
@@ -59,24 +59,28 @@ impl<T> BatchQueue<T> {
 
     /// Until when a new request waits for the end of a running call. `None`: it does not wait.
     pub(super) fn busy_until(&self, now: Moment) -> Option<Moment> {
-        let requests: usize = self.running.iter().map(|batch| batch.requests).sum();
-        batch_delay(requests, self.running.last()?.began, now)
+        batch_delay(self.under_way(), self.running.last()?.began, now)
     }
 
-    /// Takes a request, then those of its flow, then all by priority. Takes none if another batch has the first.
+    /// Whether the running calls are a reason for others to wait.
+    pub(super) fn delays_others(&self) -> bool {
+        delays_others(self.under_way())
+    }
+
+    /// Takes a request, then the renewals, then the rest. Takes none if another batch has the first.
     pub(super) fn start(&mut self, first: &MemberId, keys_max: usize, now: Moment) -> Vec<T> {
         let Some((mut bytes, request)) = self.waiting.remove(first) else { return Vec::new() };
         let mut batch = vec![request];
-        let flow_start = MemberId { number: 0, ..first.clone() };
-        while batch.len() < keys_max {
-            let of_flow =
-                self.waiting.range(&flow_start..).next().filter(|(id, _)| id.flow == first.flow);
-            let Some((id, (more, _))) = of_flow.or(self.waiting.first_key_value()) else { break };
+        let mut last = first.clone();
+        while batch.len() < keys_max
+            && let Some((id, more)) = self.next_after(last)
+        {
             bytes += more;
             if bytes > BATCH_BYTES_MAX {
                 break;
             }
-            batch.extend(self.waiting.remove(&id.clone()).map(|(_, request)| request));
+            batch.extend(self.waiting.remove(&id).map(|(_, request)| request));
+            last = id;
         }
         self.running.push(RunningBatch { number: first.number, requests: batch.len(), began: now });
         batch
@@ -88,6 +92,19 @@ impl<T> BatchQueue<T> {
         let (_, next) = self.waiting.values().next()?;
         self.busy_until(now).is_none().then_some(next)
     }
+
+    fn under_way(&self) -> usize {
+        self.running.iter().map(|batch| batch.requests).sum()
+    }
+
+    /// The oldest request of the next flow, and its bytes. Flows take turns, but only those of renewals while any waits.
+    fn next_after(&self, last: MemberId) -> Option<(MemberId, usize)> {
+        let first = self.waiting.first_key_value()?;
+        let next = self.waiting.range(MemberId { number: u64::MAX, ..last }..).next();
+        let next = next.filter(|(id, _)| id.has_top_priority() == first.0.has_top_priority());
+        let (id, (bytes, _)) = next.unwrap_or(first);
+        Some((id.clone(), *bytes))
+    }
 }
 
 #[cfg(test)]
@@ -95,15 +112,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn batch_takes_its_own_flow_and_then_the_highest_priority() {
+    fn batch_takes_renewals_and_then_each_flow_in_turn() {
         let mut queue = BatchQueue::new();
-        let flows = [Flow::MAINTENANCE, Flow::READ, Flow::EXPIRY, Flow::SCAN, Flow::SCAN];
+        let flows =
+            [Flow::READ, Flow::READ, Flow::SCAN, Flow::SCAN, Flow::KEEP_ALIVE, Flow::KEEP_ALIVE];
         for (number, flow) in (0..).zip(flows) {
             queue.push(MemberId::new(flow, number), 0, number);
         }
         let mut start =
-            |number| queue.start(&MemberId::new(Flow::SCAN, number), 4, Moment::default());
-        assert_eq!(start(4), [4, 3, 2, 1]);
+            |number| queue.start(&MemberId::new(Flow::SCAN, number), 5, Moment::default());
+        assert_eq!(start(2), [2, 4, 5, 0, 3]);
         assert!(start(3).is_empty());
     }
 

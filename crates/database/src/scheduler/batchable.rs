@@ -2,9 +2,10 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
-use tenure_store::{Expected, Found, Key, KeyWrite, Store, StoreError, Written};
+use tenure_store::{Expected, Found, Key, KeyWrite, PING_WAIT, Store, StoreError, Written};
 
 use super::{Hedger, WriteAttempt};
 
@@ -18,6 +19,9 @@ pub(crate) trait Batchable: Clone + Send + Sync + 'static {
     const IS_WRITE: bool;
 
     fn value_bytes(&self) -> usize;
+
+    /// How long it takes until a call has its connections checked, and silent ones are out of use.
+    fn silence_max(target: &Self::Target) -> Duration;
 
     fn send(
         &self,
@@ -53,6 +57,10 @@ impl Batchable for Key {
         0
     }
 
+    fn silence_max(hedger: &Hedger) -> Duration {
+        hedger.read_is_late_after() + PING_WAIT
+    }
+
     async fn send(&self, hedger: &Hedger) -> Result<Found, StoreError> {
         hedger.read(self.clone(), |store, key| async move { store.get(&key).await }).await
     }
@@ -74,6 +82,10 @@ impl Batchable for KeyWrite {
 
     fn value_bytes(&self) -> usize {
         self.value.as_ref().map_or(0, |value| value.len())
+    }
+
+    fn silence_max(writer: &Writer) -> Duration {
+        writer.hedger.write_is_late_after() + PING_WAIT
     }
 
     async fn send(&self, writer: &Writer) -> Result<WriteAttempt, StoreError> {

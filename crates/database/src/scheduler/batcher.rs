@@ -1,7 +1,6 @@
 //! Lets requests that wait together share a call. Each waits for a slot of its own, and the first that gets one sends the
 //! others, too. So no flow gets fewer slots than without batches.
 
-use std::borrow::Borrow;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -14,7 +13,7 @@ use crate::scheduler::batch_queue::{BatchQueue, MemberId};
 use crate::scheduler::batchable::Batchable;
 use crate::scheduler::delays::BATCH_DELAY_MAX;
 use crate::scheduler::flow::{Activity, Flows};
-use crate::scheduler::{Call, CallSlot, Scheduler, run_detached};
+use crate::scheduler::{Call, CallSlot, Lane, Scheduler, run_detached};
 
 /// A larger value gains little from a batch, and would slow down the others.
 const BATCHED_VALUE_BYTES_MAX: usize = BATCH_BYTES_MAX / 8;
@@ -26,7 +25,10 @@ type MemberResult<R> = Result<Option<<R as Batchable>::Response>, CallError>;
 pub(crate) struct Batcher<R: Batchable> {
     target: Arc<R::Target>,
     scheduler: Arc<Scheduler>,
-    /// Renewals have batches of their own, so that a slow batch of other work does not delay them.
+    /// Where batches wait.
+    lane: Lane,
+    /// Renewals have batches of their own, so that a slow batch of other work does not delay them. With [`Lane::Counters`]
+    /// it would anyway, so both are one queue.
     renewals: SharedQueue<R>,
     others: SharedQueue<R>,
 }
@@ -62,9 +64,11 @@ struct BatchSlot<R: Batchable> {
 }
 
 impl<R: Batchable> Batcher<R> {
-    pub(crate) fn new(target: Arc<R::Target>, scheduler: Arc<Scheduler>) -> Self {
+    pub(crate) fn new(target: Arc<R::Target>, scheduler: Arc<Scheduler>, lane: Lane) -> Self {
         let queue = || Arc::new(Mutex::new(BatchQueue::new()));
-        Batcher { target, scheduler, renewals: queue(), others: queue() }
+        let others = queue();
+        let renewals = if lane == Lane::Counters { others.clone() } else { queue() };
+        Batcher { target, scheduler, lane, renewals, others }
     }
 
     /// Executes a request in a batch of at most `keys_max`.
@@ -81,17 +85,17 @@ impl<R: Batchable> Batcher<R> {
         {
             return Ok(response);
         }
-        self.send_alone(self.scheduler.slot(&call).await?, request).await
+        self.send_alone(self.scheduler.slot(Lane::Connections, &call).await?, request).await
     }
 
     async fn send_alone(
         &self,
-        slot: impl Borrow<CallSlot> + Send + 'static,
+        mut slot: impl AsMut<CallSlot> + Send + 'static,
         request: &R,
     ) -> Result<R::Response, CallError> {
         let request = request.clone();
         let target = self.target.clone();
-        let call = async move { slot.borrow().run(request.send(&target)).await };
+        let call = async move { slot.as_mut().run(request.send(&target)).await };
         run_detached(&*self.scheduler.runtime, call).await?
     }
 
@@ -114,8 +118,15 @@ impl<R: Batchable> Batcher<R> {
             slot = self.wait_for_slot(call, &member) => slot?,
             result = &mut reply => return result_of(result?),
         };
-        if let Some(slot) = slot {
+        if let Some(mut slot) = slot {
             let batch = member.queue.lock().start(&member.id, keys_max, runtime.now());
+            match self.lane {
+                Lane::Connections => {}
+                Lane::Counters if member.queue.lock().delays_others() => {
+                    slot.time_max = Some(R::silence_max(&self.target));
+                }
+                Lane::Counters => slot.pass_on(),
+            }
             let slot = BatchSlot { queue: member.queue.clone(), first: member.id.clone(), slot };
             match batch.len() {
                 0 => {}
@@ -163,7 +174,7 @@ impl<R: Batchable> Batcher<R> {
         tokio::select! {
             biased;
             () = taken => Ok(None),
-            slot = self.scheduler.slot(call) => match slot {
+            slot = self.scheduler.slot(self.lane, call) => match slot {
                 Err(_) if !member.queue.lock().remove(&member.id) => Ok(None),
                 slot => slot.map(Some),
             },
@@ -172,7 +183,7 @@ impl<R: Batchable> Batcher<R> {
 }
 
 impl<R: Batchable> BatchSlot<R> {
-    async fn send(self, batch: Vec<Member<R>>, target: Arc<R::Target>) {
+    async fn send(mut self, batch: Vec<Member<R>>, target: Arc<R::Target>) {
         batch.iter().for_each(|member| member.signals.taken.notify_one());
         let (requests, replies): (Vec<_>, Vec<_>) =
             batch.into_iter().map(|member| (member.request, member.reply)).unzip();
@@ -190,9 +201,15 @@ impl<R: Batchable> BatchSlot<R> {
     }
 }
 
-impl<R: Batchable> Borrow<CallSlot> for BatchSlot<R> {
-    fn borrow(&self) -> &CallSlot {
-        &self.slot
+impl AsMut<CallSlot> for CallSlot {
+    fn as_mut(&mut self) -> &mut CallSlot {
+        self
+    }
+}
+
+impl<R: Batchable> AsMut<CallSlot> for BatchSlot<R> {
+    fn as_mut(&mut self) -> &mut CallSlot {
+        &mut self.slot
     }
 }
 

@@ -117,11 +117,15 @@ impl Streak {
     }
 }
 
-/// An older call may be stuck, and delays none.
+/// After this time, a request no longer waits for a running call, but only for a slot.
 pub(super) const BATCH_DELAY_MAX: Duration = Duration::from_millis(20);
 
-/// 4. A request waits for the end of a running call, at most until this time, to share the next call. Two clients could only
-///    take turns, so one request under way delays none.
+/// 4. A request waits for the end of a running call, at most until this time, to share the next call.
 pub(super) fn batch_delay(under_way: usize, last_call_at: Moment, now: Moment) -> Option<Moment> {
-    Some(last_call_at + BATCH_DELAY_MAX).filter(|until| under_way >= 2 && now < *until)
+    Some(last_call_at + BATCH_DELAY_MAX).filter(|until| delays_others(under_way) && now < *until)
+}
+
+/// Two clients could only take turns, so one request under way delays none.
+pub(super) fn delays_others(under_way: usize) -> bool {
+    under_way >= 2
 }

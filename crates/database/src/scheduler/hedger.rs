@@ -10,7 +10,10 @@
 //! which `conditional_write.rs` settles. If a copy finds a row locked, the original may be in a slow commit, so the call
 //! goes on waiting.
 //!
-//! One check or copy runs at a time, whatever the number of late calls. It needs no slot of the scheduler.
+//! No attempt is interrupted, because the driver would close its connection, and the database may have no other to give.
+//! One that is no longer needed runs until its response or the driver's time limit.
+//!
+//! One check or copy begins at a time, whatever the number of late calls. It needs no slot of the scheduler.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -18,17 +21,21 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_core::budget::{LATE, LATE_IF_SLOW};
-use tenure_runtime::{Moment, Runtime};
+use tenure_runtime::Runtime;
 use tenure_store::{Expected, KeyWrite, Store, StoreError, Written};
 use tokio::sync::Mutex;
 
 use super::run_detached;
 
-/// After this time, a copy is given up. It may be silent itself, or wait for a row, and other calls wait for their turn.
+/// After this time, the result of a copy is no longer awaited. It may be silent itself, or wait for a row, and other calls wait for their turn.
 const COPY_TIME_MAX: Duration = LATE.saturating_mul(2);
 
-/// Makes one attempt of a call.
-type Attempt<'a, T> = dyn Fn() -> BoxFuture<'static, Result<T, StoreError>> + Sync + 'a;
+/// After a call that took this long, the next may well take longer than [`LATE`], because it can wait for several commits.
+const SLOW: Duration = Duration::from_millis(250);
+
+/// A call, or one of its copies.
+type Attempt<T> = BoxFuture<'static, Result<T, StoreError>>;
+type MakeCopy<'a, T> = dyn Fn() -> Attempt<T> + Sync + 'a;
 /// A result for each write of a call. `None`: it was skipped.
 type WriteResults = Vec<Option<Written>>;
 
@@ -37,7 +44,7 @@ pub(crate) struct Hedger {
     runtime: Arc<dyn Runtime>,
     /// Held during a check and the copy that follows it.
     turn: Arc<Mutex<()>>,
-    /// Whether the last read that got its own response was late, and the same for the last commit.
+    /// Whether the last read that got its own response was slow, and the same for the last commit.
     has_slow_reads: AtomicBool,
     has_slow_commits: AtomicBool,
 }
@@ -66,6 +73,8 @@ struct FirstResult<T> {
     result: Result<T, StoreError>,
     /// Whether another attempt may have been executed, or may still be.
     has_rival: bool,
+    /// Whether it is that of the call itself, and took long.
+    is_slow: bool,
 }
 
 impl Hedger {
@@ -79,6 +88,14 @@ impl Hedger {
         }
     }
 
+    pub(super) fn read_is_late_after(&self) -> Duration {
+        late_after(self.has_slow_reads.load(Relaxed))
+    }
+
+    pub(super) fn write_is_late_after(&self) -> Duration {
+        late_after(self.has_slow_commits.load(Relaxed))
+    }
+
     /// Runs a call that changes nothing.
     pub(crate) async fn read<R, T, F>(
         &self,
@@ -90,13 +107,12 @@ impl Hedger {
         T: Send + 'static,
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        let began = self.runtime.now();
-        let late = late_after(self.has_slow_reads.load(Relaxed));
-        let attempt =
-            || -> BoxFuture<'static, _> { Box::pin(read(self.store.clone(), request.clone())) };
-        let FirstResult { result, has_rival } = self.first_result(late, &attempt, judge_read).await;
+        let late = self.read_is_late_after();
+        let attempt = || -> Attempt<T> { Box::pin(read(self.store.clone(), request.clone())) };
+        let FirstResult { result, is_slow, .. } =
+            self.first_result(late, attempt(), &attempt, judge_read).await;
         if result.is_ok() {
-            self.has_slow_reads.store(self.is_late(began) && !has_rival, Relaxed);
+            self.has_slow_reads.store(is_slow, Relaxed);
         }
         result
     }
@@ -110,20 +126,21 @@ impl Hedger {
     where
         F: Future<Output = Result<WriteResults, StoreError>> + Send + 'static,
     {
-        let began = self.runtime.now();
         // An absent row cannot be skipped, so the copy of a slow creation would wait for it and delay others.
         let creates = writes.iter().any(|write| write.expected == Expected::Absent);
-        let late = late_after(creates || self.has_slow_commits.load(Relaxed));
-        let attempt =
-            || -> BoxFuture<'static, _> { Box::pin(write(self.store.clone(), writes.clone())) };
-        let FirstResult { result, has_rival } =
-            self.first_result(late, &attempt, judge_write).await;
+        let late = late_after(creates).max(self.write_is_late_after());
+        let send = || write(self.store.clone(), writes.clone());
+        let copy = || -> Attempt<_> {
+            Box::pin(outwait_conflicts(self.store.clone(), writes.clone(), send()))
+        };
+        let FirstResult { result, has_rival, is_slow } =
+            self.first_result(late, Box::pin(send()), &copy, judge_write).await;
         let results = match result {
             Err(_) if has_rival => vec![None; writes.len()],
             result => result?,
         };
         if results.iter().any(is_executed) {
-            self.has_slow_commits.store(self.is_late(began) && !has_rival, Relaxed);
+            self.has_slow_commits.store(is_slow, Relaxed);
         }
         let attempt_of = |result| match result {
             result if has_rival && !is_executed(&result) => WriteAttempt::Unknown,
@@ -133,22 +150,20 @@ impl Hedger {
         Ok(results.into_iter().map(attempt_of).collect())
     }
 
-    fn is_late(&self, began: Moment) -> bool {
-        self.runtime.now().since(began) >= LATE
-    }
-
     async fn first_result<T: Send + 'static>(
         &self,
         late: Duration,
-        attempt: &Attempt<'_, T>,
+        mut original: Attempt<T>,
+        copy: &MakeCopy<'_, T>,
         judge: fn(&Result<T, StoreError>) -> CopyResult,
     ) -> FirstResult<T> {
+        let began = self.runtime.now();
         let mut has_rival = false;
         let copies = async {
             self.runtime.sleep(late).await;
             loop {
                 let had_rival = has_rival;
-                if let Some(result) = Box::pin(self.send_copy(attempt, &mut has_rival)).await {
+                if let Some(result) = Box::pin(self.send_copy(copy, &mut has_rival)).await {
                     match judge(&result) {
                         CopyResult::Final => return result,
                         CopyResult::Partial => {}
@@ -158,40 +173,61 @@ impl Hedger {
                 self.runtime.sleep(LATE).await;
             }
         };
-        let result = tokio::select! {
+        let (result, is_slow) = tokio::select! {
             biased;
-            result = attempt() => result,
+            result = &mut original => (result, self.runtime.now().since(began) >= SLOW),
             result = copies => {
-                tracing::warn!(
-                    event = "store_silent",
-                    "a request to the database got no response, but its copy on another connection did"
-                );
-                result
+                self.runtime.spawn(Box::pin(finish_original(original)));
+                (result, false)
             }
         };
-        FirstResult { result, has_rival }
+        FirstResult { result, has_rival, is_slow }
     }
 
-    /// `None`: the driver needs no copy, or it was given up. Both steps go on if the call ends meanwhile, because the driver
-    /// would close their connections.
+    /// `None`: the driver needs no copy, or it takes too long. Both steps go on if the call ends meanwhile.
     async fn send_copy<T: Send + 'static>(
         &self,
-        attempt: &Attempt<'_, T>,
+        copy: &MakeCopy<'_, T>,
         is_sent: &mut bool,
     ) -> Option<Result<T, StoreError>> {
         let turn = self.turn.clone().lock_owned().await;
         let store = self.store.clone();
         let check = async move { store.check_connections().await.then_some(turn) };
         let turn = run_detached(&*self.runtime, check).await.ok()??;
-        let copy = attempt();
+        let copy = copy();
         *is_sent = true;
         let runtime = self.runtime.clone();
         let copy = async move {
             let _turn = turn;
-            runtime.until(runtime.now() + COPY_TIME_MAX, copy).await
+            runtime.until(runtime.now() + COPY_TIME_MAX, run_detached(&*runtime, copy)).await?.ok()
         };
         run_detached(&*self.runtime, copy).await.ok()?
     }
+}
+
+/// Waits for a call whose copy was faster. Only now is it known whether its connection was silent.
+async fn finish_original<T>(original: Attempt<T>) {
+    if original.await.is_err() {
+        tracing::warn!(
+            event = "store_silent",
+            "a request to the database got no response, but its copy on another connection did"
+        );
+    }
+}
+
+/// Sends the copy of some writes. InnoDB shows a commit before its sync, so the copy may conflict with an original that is
+/// only slow. A read returns only durable writes, so the original has had its time after one.
+async fn outwait_conflicts(
+    store: Arc<dyn Store>,
+    writes: Arc<[KeyWrite]>,
+    copy: impl Future<Output = Result<WriteResults, StoreError>>,
+) -> Result<WriteResults, StoreError> {
+    let results = copy.await?;
+    if results.iter().all(|result| *result == Some(Written::Conflict)) {
+        // Only the time of the read matters.
+        let _ = store.get(&writes[0].key).await;
+    }
+    Ok(results)
 }
 
 fn late_after(may_be_slow: bool) -> Duration {

@@ -3,6 +3,7 @@
 mod batching_store;
 mod late_calls;
 mod locked_rows;
+mod slow_commits;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_core::budget::{LATE, LATE_IF_SLOW, OVERDUE_DELAY_MAX, PEER_LATE, SPARE, STALL_MAX};
-use tenure_store::{LIBRARY_SILENCE_MAX, PING_WAIT, WATCH_READ_TIMEOUT_MIN};
+use tenure_store::{LIBRARY_SILENCE_MAX, PING_WAIT};
 
 const PAGE: &str = include_str!("../../../../docs/design/time-budget.md");
 /// What the page assumes of new connections and the repeated request, and of an election.
@@ -18,7 +18,7 @@ fn each_recovery_fits_into_the_spare_time() {
         ("node to node", PEER_LATE + RECONNECT + ELECTION + OVERDUE_DELAY_MAX),
         ("server to database", LATE + PING_WAIT + RECONNECT),
         ("the same, for a call that may be slow", LATE_IF_SLOW + PING_WAIT + RECONNECT),
-        ("the same, if a pool is full", WATCH_READ_TIMEOUT_MIN + PING_WAIT + RECONNECT),
+        ("the same, behind a silent batch", 2 * (LATE + PING_WAIT) + RECONNECT),
         ("server to Cassandra", LIBRARY_SILENCE_MAX + RECONNECT),
         ("**a holder has to spare**", SPARE),
     ] {

@@ -23,6 +23,11 @@ pub(super) struct BatchingStore {
     memory: Memory,
     write_calls: Mutex<Vec<usize>>,
     locked_prefixes: Mutex<Vec<String>>,
+    /// For so long, each write keeps all others waiting.
+    commit_time: Mutex<Duration>,
+    counters: tokio::sync::Mutex<()>,
+    /// The rows that slow commits have locked.
+    committing: Mutex<Vec<Key>>,
 }
 
 impl BatchingStore {
@@ -32,7 +37,14 @@ impl BatchingStore {
             memory: Memory::new(),
             write_calls: Mutex::default(),
             locked_prefixes: Mutex::default(),
+            commit_time: Mutex::default(),
+            counters: Default::default(),
+            committing: Mutex::default(),
         })
+    }
+
+    pub(super) fn slow_down(&self, commit_time: Duration) {
+        *self.commit_time.lock() = commit_time;
     }
 
     /// Another transaction locks the rows with these prefixes, and no others.
@@ -64,6 +76,18 @@ impl BatchingStore {
         sleep(if is_slow { STUCK_TIME } else { CALL_TIME }).await;
         if has("refused") { Err(StoreError::Refused("by a trigger".into())) } else { Ok(()) }
     }
+
+    async fn commit(&self, keys: &[&Key]) {
+        let commit_time = *self.commit_time.lock();
+        if commit_time.is_zero() || keys.is_empty() {
+            return;
+        }
+        self.committing.lock().extend(keys.iter().copied().cloned());
+        let _counters = self.counters.lock().await;
+        // Paused clock.
+        sleep(commit_time).await;
+        self.committing.lock().retain(|key| !keys.contains(&key));
+    }
 }
 
 #[async_trait]
@@ -81,6 +105,10 @@ impl Store for BatchingStore {
     }
 
     fn skips_locked_rows(&self) -> bool {
+        matches!(self.driver, "postgres" | "mysql")
+    }
+
+    fn commits_in_turn(&self) -> bool {
         self.driver == "postgres"
     }
 
@@ -107,6 +135,7 @@ impl Store for BatchingStore {
         expected: Expected,
     ) -> Result<Written, StoreError> {
         self.begin_write(&[key]).await?;
+        self.commit(&[key]).await;
         self.memory.write_if(key, value, expected).await
     }
 
@@ -114,8 +143,10 @@ impl Store for BatchingStore {
         let bytes: usize = writes.iter().flat_map(|write| &write.value).map(Bytes::len).sum();
         assert!(writes.len() <= KEYS_MAX && bytes <= BATCH_BYTES_MAX);
         let keys = writes.iter().map(|write| &write.key);
-        let tried: Vec<_> = keys.filter(|key| !self.is_skipped(key)).collect();
+        let is_free = |key: &&Key| !self.is_skipped(key) && !self.committing.lock().contains(key);
+        let tried: Vec<_> = keys.filter(is_free).collect();
         self.begin_write(&tried).await?;
+        self.commit(&tried).await;
         let mut results = Vec::new();
         for write in writes {
             let is_tried = tried.contains(&&write.key);

@@ -1,16 +1,17 @@
 //! Calls of a driver with a pool get no response, or a slow one.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tenure_core::budget::{LATE, LATE_IF_SLOW, SPARE};
 use tenure_database::{Database, Scope};
-use tenure_store::{Interceptor, Request, StoreError, intercept};
+use tenure_store::{Interceptor, PING_WAIT, Request, StoreError, intercept};
 use tokio::time::sleep;
 
-use super::batching_store::BatchingStore;
+use super::batching_store::{BatchingStore, CALL_TIME};
 use super::{PROMPTLY, SESSION_TTL, open_sessions, time_to_grant, time_to_keep_alive};
 use crate::fixture::*;
 
@@ -22,12 +23,19 @@ enum Fault {
     LostResponse,
     /// The row is locked until the response.
     SlowCommit,
+    /// The write is visible before its sync, which reads wait for.
+    SlowSync,
+    /// The request arrives after its copy.
+    SlowRequest,
 }
 
 /// The next writes, and what happens to them.
 struct Faults {
     store: Arc<BatchingStore>,
     next: Mutex<Vec<Fault>>,
+    sync: tokio::sync::Mutex<()>,
+    /// Slow requests that were not interrupted.
+    finished: AtomicUsize,
 }
 
 impl Interceptor for Faults {
@@ -40,7 +48,10 @@ impl Interceptor for Faults {
         request: Request<'_>,
         send: impl Fn() -> F + Send,
     ) -> Result<T, StoreError> {
-        let Request::Write { key, .. } = request else { return send().await };
+        let Request::Write { key, .. } = request else {
+            drop(self.sync.lock().await);
+            return send().await;
+        };
         let fault = self.next.lock().pop();
         match fault {
             None => return send().await,
@@ -54,14 +65,36 @@ impl Interceptor for Faults {
                 self.store.lock_rows([]);
                 return written;
             }
+            Some(Fault::SlowSync) => {
+                let _sync = self.sync.lock().await;
+                let written = send().await;
+                // Paused clock.
+                sleep(2 * LATE).await;
+                return written;
+            }
+            Some(Fault::SlowRequest) => {
+                // Paused clock.
+                sleep(COMMIT_TIME).await;
+                self.finished.fetch_add(1, Relaxed);
+                return send().await;
+            }
         }
         std::future::pending().await
     }
 }
 
 async fn server() -> (Arc<Faults>, Database) {
-    let store = BatchingStore::new("postgres");
-    let faults = Arc::new(Faults { store: store.clone(), next: Mutex::default() });
+    server_of("postgres").await
+}
+
+async fn server_of(driver: &'static str) -> (Arc<Faults>, Database) {
+    let store = BatchingStore::new(driver);
+    let faults = Arc::new(Faults {
+        store: store.clone(),
+        next: Mutex::default(),
+        sync: Default::default(),
+        finished: 0.into(),
+    });
     let server = coordinator(&intercept(store, faults.clone()), Scope::All).await;
     (faults, server)
 }
@@ -96,15 +129,18 @@ async fn new_lock_is_granted_although_its_request_or_response_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn keep_alives_go_on_when_all_slots_are_silent() {
-    let (faults, server) = server().await;
-    let sessions = open_sessions(&server, 20).await;
-    *faults.next.lock() = vec![Fault::LostRequest; 5];
-    let keep_alive = async |(number, session)| {
-        sleep(Duration::from_millis(30) * number).await;
-        time_to_keep_alive(&server, session).await
-    };
-    let times = join_all((0..).zip(sessions).map(keep_alive)).await;
-    assert!(times.iter().all(|took| *took < LATE + PROMPTLY), "{times:?}");
+    // PostgreSQL gets only a single write and one batch at a time.
+    for (driver, calls) in [("mysql", 5), ("postgres", 2)] {
+        let (faults, server) = server_of(driver).await;
+        let sessions = open_sessions(&server, 20).await;
+        *faults.next.lock() = vec![Fault::LostRequest; calls];
+        let keep_alive = async |(number, session)| {
+            sleep(Duration::from_millis(30) * number).await;
+            time_to_keep_alive(&server, session).await
+        };
+        let times = join_all((0..).zip(sessions).map(keep_alive)).await;
+        assert!(times.iter().all(|took| *took < LATE + PROMPTLY), "{driver}: {times:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -126,4 +162,55 @@ async fn slow_commit_is_waited_for() {
     *faults.next.lock() = vec![Fault::SlowCommit];
     time_to_grant(server, lasting("a", Duration::ZERO)).await.unwrap();
     assert_eq!(faults.store.take_write_calls(), [1], "a copy would wait for the new row");
+}
+
+#[tokio::test(start_paused = true)]
+async fn copy_that_conflicts_with_its_slow_original_is_no_failure() {
+    let (faults, server) = server().await;
+    let session = open(&server, SESSION_TTL).await;
+    *faults.next.lock() = vec![Fault::SlowSync];
+    assert!(time_to_keep_alive(&server, session).await < 2 * LATE + PROMPTLY);
+    assert_eq!(server.metrics().unknown(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_whose_response_is_lost_leaves_the_server_ready() {
+    let (faults, server) = server().await;
+    let sessions = open_sessions(&server, 8).await;
+    let status = server.watch_status();
+    let keep_alives = join_all(sessions.into_iter().map(|it| time_to_keep_alive(&server, it)));
+    tokio::join!(keep_alives, async {
+        // Paused clock. By then, two were sent alone.
+        sleep(CALL_TIME / 2).await;
+        *faults.next.lock() = vec![Fault::LostResponse];
+    });
+    assert_eq!(server.metrics().unknown(), 6);
+    assert!(!status.has_changed().unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn neither_a_call_nor_its_copy_is_interrupted() {
+    let (faults, server) = server().await;
+    let session = open(&server, SESSION_TTL).await;
+    for count in [1, 2] {
+        *faults.next.lock() = vec![Fault::SlowRequest; count];
+        time_to_keep_alive(&server, session).await;
+        // Paused clock.
+        sleep(COMMIT_TIME).await;
+        assert_eq!(faults.finished.swap(0, Relaxed), count);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn keep_alive_outlasts_silent_creations_before_it() {
+    let (faults, server) = server().await;
+    let session = open(&server, SESSION_TTL).await;
+    *faults.next.lock() = vec![Fault::LostRequest; 3];
+    for lock in ["a", "b"] {
+        tokio::spawn(time_to_grant(server.clone(), lasting(lock, Duration::ZERO)));
+    }
+    // Paused clock.
+    sleep(PROMPTLY).await;
+    let took = time_to_keep_alive(&server, session).await;
+    assert!(took < 2 * LATE + PING_WAIT + PROMPTLY, "{took:?}");
 }
