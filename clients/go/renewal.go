@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,7 +68,9 @@ func (s *session) sendKeepAlive(ctx context.Context) error {
 	switch {
 	case err == nil:
 		s.applyNoticesLocked(response.Notices)
-		s.extendLocked(sent, response.ValidFor.Duration())
+		// A keep-alive that has shared an earlier write counts as sent at the start of that write.
+		shortfall := max(0, s.ttl-cmp.Or(response.ExpiresIn.Duration(), s.ttl))
+		s.extendLocked(sent.Add(-shortfall), response.ValidFor.Duration()+shortfall)
 		if response.Compare {
 			s.startComparisonLocked()
 		}

@@ -68,7 +68,9 @@ export class KeepAlives {
       this.#renewedAt = sentAt;
       this.#awaited = undefined;
       this.#failures = 0;
-      this.schedule(sentAt + ttlMs / 3);
+      // A keep-alive that has shared an earlier write has extended the session by less than the TTL.
+      const shortfallMs = Math.max(0, ttlMs - (outcome.body.expires_in ?? Infinity) * 1000);
+      this.schedule(sentAt + ttlMs / 3 - shortfallMs);
     } else if (this.#awaited === attempt) {
       this.#awaited = undefined;
       const delayMs = retryDelayMs(outcome.kind === "failed" ? outcome : {}, this.#failures++);

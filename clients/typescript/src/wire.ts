@@ -5,7 +5,7 @@ import { type CycleMember, DeadlockError, type Holder, LockHeldError, type Probl
 
 export type LockToken = { name: string; token: number };
 export type Notices = { lost?: (LockToken & Problem)[]; recalled?: (LockToken & Problem & { within: number })[] };
-export type Renewed = Notices & { valid_for: number; compare?: boolean };
+export type Renewed = Notices & { valid_for: number; expires_in?: number; compare?: boolean };
 /** An older server returns no `cursor`. */
 export type Opened = Renewed & { id: string; session: string; ttl: number; cursor?: string };
 /** The grant of a release or renewal. */

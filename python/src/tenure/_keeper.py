@@ -220,7 +220,7 @@ class Keeper:
         try:
             if run(session.keep_alive(partial(self._transport.send_now, timeout=_timeout(session)))):
                 session.comparison_wakeup.set()
-            return session.next_renewal(sent), 0
+            return session.next_renewal(sent - session.shortfall), 0
         except TenureError as error:
             session.validity.failure = failure = copy.copy(error)
         session.reporter.log(logging.INFO, "cannot renew the session that holds the locks, retrying: %s", failure)

@@ -34,6 +34,8 @@ class Session(Lease):
         super().__init__(float(opened["ttl"]), self.valid_until(sent, float(opened["valid_for"])))
         self.id: str = opened["id"]
         self.secret: str = opened["session"]
+        self.shortfall = 0.0
+        """By how much less than the TTL the last keep-alive has extended it, because that shared an earlier write."""
         self.process = _process.current()
         self.tickets: dict[Ticket, None] = {}
         """All that the server may have."""
@@ -180,6 +182,7 @@ class Session(Lease):
         answer = response.json()
         self.record(answer.get("lost") or [], answer.get("recalled") or [], now())
         self.extend(self.valid_until(sent, float(answer["valid_for"])), now())
+        self.shortfall = max(0.0, self.ttl - float(answer.get("expires_in") or self.ttl))
         return bool(answer.get("compare"))
 
     def is_over(self) -> bool:

@@ -69,8 +69,9 @@ type InSession struct {
 }
 
 type KeptAlive struct {
-	ValidFor Seconds `json:"valid_for"`
-	Compare  bool    `json:"compare"`
+	ValidFor  Seconds `json:"valid_for"`
+	ExpiresIn Seconds `json:"expires_in"`
+	Compare   bool    `json:"compare"`
 	Notices
 }
 

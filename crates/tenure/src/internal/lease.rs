@@ -242,6 +242,12 @@ impl LeaseMachine {
         self.renewal_due = self.renewal_due.max(sent + self.ttl / 3);
     }
 
+    /// A keep-alive has shared an earlier write, and has extended the session by so much less than the TTL.
+    pub(crate) fn renew_earlier(&mut self, shortfall: Duration) {
+        let start = Moment::default();
+        self.renewal_due = start + self.renewal_due.since(start).saturating_sub(shortfall);
+    }
+
     /// A renewal has failed. It is repeated well before the validity ends, whatever delay the server requests: work may
     /// have to stop at any moment in the second half of the TTL.
     pub(crate) fn renewal_failed(

@@ -181,7 +181,8 @@ class Session:
             self.report(response)
         if response.get("compare") and self.is_compared:
             self.comparisons.start()
-        return sent
+        # Rule 1.
+        return sent if has_bug("ignores_expires_in") else sent - self._ttl + float(response["expires_in"])
 
     async def _watch_clock(self) -> None:
         """Rule 6."""

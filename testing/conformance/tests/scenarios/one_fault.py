@@ -34,6 +34,20 @@ async def server_restarts_quickly(fixture: Fixture) -> None:
     await expect_no_harm(fixture, restart)
 
 
+@rule(1, finds={"ignores_expires_in": LOST})
+async def keep_alive_shares_an_earlier_write(fixture: Fixture) -> None:
+    is_shortened = asyncio.Event()
+
+    async def shorten(exchange: Exchange) -> None:
+        exchange.change_response(**{field: exchange.response[field] / 2 for field in ("valid_for", "expires_in")})
+        is_shortened.set()
+
+    driver, token = await hold_behind_one_address(fixture)
+    fixture.proxy.response_faults["keepalive"] = once(shorten)
+    await asyncio.wait_for(is_shortened.wait(), LIMIT)
+    await expect_held(fixture, driver, "a", token)
+
+
 async def silence(fixture: Fixture) -> None:
     fixture.proxy.silence_connections()
 

@@ -117,6 +117,7 @@ pub(crate) fn keep_alive<'a>(client: &'a Client, session: &'a SessionState) -> R
         let SessionRenewal { kept, compare, .. } = answer?;
         session.lease.update(|lease, now| {
             lease.renewed(sent, kept.valid_for.get());
+            lease.renew_earlier(kept.ttl.get().saturating_sub(kept.expires_in.get()));
             kept.lost.into_iter().for_each(|lost| lease.report_loss(lost));
             kept.recalled.iter().for_each(|recalled| lease.report_recall(recalled, now));
         });

@@ -209,7 +209,7 @@ final class Session {
             validUntil = end;
             lastFailure = null;
             backoff.reset();
-            scheduleKeepAlive(sent.plus(ttlNanos / 3));
+            scheduleKeepAlive(sent.plus(ttlNanos / 3 - shortfallNanos(response)));
         }
         client.waiters().deliverUnconfirmed();
         if (response.text("compare").equals("true")) {
@@ -243,6 +243,12 @@ final class Session {
         awaited = null;
         nextKeepAlive = next;
         setTimer();
+    }
+
+    /** A keep-alive that has shared an earlier write has extended the session by less than the TTL. */
+    private long shortfallNanos(Response response) {
+        long expiresInNanos = response.nanos("expires_in");
+        return expiresInNanos > 0 ? Math.max(0, ttlNanos - expiresInNanos) : 0;
     }
 
     private Moment endOfValidity(Response response, Moment sent) {
