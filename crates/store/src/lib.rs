@@ -68,7 +68,7 @@ pub use intercept::{Interceptor, Request, intercept};
 pub use key::{BadKey, Key, Prefix, Topic};
 pub use limits::{
     BATCH_BYTES_MAX, KEY_BYTES_MAX, LIBRARY_SILENCE_MAX, MESSAGE_BYTES_MAX, PAGE_ROWS_MAX,
-    PING_WAIT, VALUE_BYTES_MAX, WATCH_READ_TIMEOUT_MIN,
+    PING_WAIT, VALUE_BYTES_MAX,
 };
 #[cfg(feature = "short-timers")]
 pub use long_timer::shorten_long_timers;

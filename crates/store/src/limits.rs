@@ -19,8 +19,6 @@ pub const MESSAGE_BYTES_MAX: usize = 64 * 1024;
 
 /// How long [`check_connections`](crate::Store::check_connections) waits for a ping, besides the time of a new connection.
 pub const PING_WAIT: Duration = Duration::from_secs(1);
-/// How long a watch of an SQL database waits for a read, unless the last one was slow.
-pub const WATCH_READ_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 /// How long a client library that checks its connections by itself keeps a silent one, with the default `timeout`.
 pub const LIBRARY_SILENCE_MAX: Duration = Duration::from_millis(4_500);
 

@@ -1,10 +1,12 @@
 //! Which requests form the next batch, and when. It reads no clock and wakes no task.
 
 use std::collections::BTreeMap;
+use std::mem;
 
 use tenure_runtime::Moment;
 use tenure_store::BATCH_BYTES_MAX;
 
+use crate::scheduler::Lane;
 use crate::scheduler::delays::{batch_delay, delays_others};
 use crate::scheduler::flow::Flow;
 
@@ -20,11 +22,15 @@ pub(super) struct BatchQueue<T> {
     /// Each with the bytes of its value.
     waiting: BTreeMap<MemberId, (usize, T)>,
     running: Vec<RunningBatch>,
+    lane: Lane,
+    /// The requests of the batch that began last.
+    last_size: usize,
 }
 
 struct RunningBatch {
     /// Of its first request.
     number: u64,
+    /// How many requests it counts as.
     requests: usize,
     began: Moment,
 }
@@ -40,8 +46,8 @@ impl MemberId {
 }
 
 impl<T> BatchQueue<T> {
-    pub(super) fn new() -> Self {
-        BatchQueue { waiting: BTreeMap::new(), running: Vec::new() }
+    pub(super) fn new(lane: Lane) -> Self {
+        BatchQueue { waiting: BTreeMap::new(), running: Vec::new(), lane, last_size: 0 }
     }
 
     pub(super) fn push(&mut self, id: MemberId, bytes: usize, request: T) {
@@ -82,7 +88,11 @@ impl<T> BatchQueue<T> {
             batch.extend(self.waiting.remove(&id).map(|(_, request)| request));
             last = id;
         }
-        self.running.push(RunningBatch { number: first.number, requests: batch.len(), began: now });
+        let last_size = mem::replace(&mut self.last_size, batch.len());
+        // The clients of the last batch are about to return. Their first write would take a commit of its own.
+        let returning = if self.lane == Lane::Counters { last_size } else { 0 };
+        let requests = batch.len().max(returning);
+        self.running.push(RunningBatch { number: first.number, requests, began: now });
         batch
     }
 
@@ -113,7 +123,7 @@ mod tests {
 
     #[test]
     fn batch_takes_renewals_and_then_each_flow_in_turn() {
-        let mut queue = BatchQueue::new();
+        let mut queue = BatchQueue::new(Lane::Connections);
         let flows =
             [Flow::READ, Flow::READ, Flow::SCAN, Flow::SCAN, Flow::KEEP_ALIVE, Flow::KEEP_ALIVE];
         for (number, flow) in (0..).zip(flows) {
@@ -127,7 +137,8 @@ mod tests {
 
     #[test]
     fn batch_ends_at_the_limit_of_bytes() {
-        let (mut queue, id) = (BatchQueue::new(), |number| MemberId::new(Flow::READ, number));
+        let (mut queue, id) =
+            (BatchQueue::new(Lane::Connections), |number| MemberId::new(Flow::READ, number));
         (0..20).for_each(|number| queue.push(id(number), BATCH_BYTES_MAX / 8, ()));
         assert_eq!(queue.start(&id(0), 100, Moment::default()).len(), 8);
     }

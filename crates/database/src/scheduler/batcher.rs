@@ -65,7 +65,7 @@ struct BatchSlot<R: Batchable> {
 
 impl<R: Batchable> Batcher<R> {
     pub(crate) fn new(target: Arc<R::Target>, scheduler: Arc<Scheduler>, lane: Lane) -> Self {
-        let queue = || Arc::new(Mutex::new(BatchQueue::new()));
+        let queue = || Arc::new(Mutex::new(BatchQueue::new(lane)));
         let others = queue();
         let renewals = if lane == Lane::Counters { others.clone() } else { queue() };
         Batcher { target, scheduler, lane, renewals, others }

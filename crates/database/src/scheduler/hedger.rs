@@ -126,8 +126,9 @@ impl Hedger {
     where
         F: Future<Output = Result<WriteResults, StoreError>> + Send + 'static,
     {
-        // An absent row cannot be skipped, so the copy of a slow creation would wait for it and delay others.
-        let creates = writes.iter().any(|write| write.expected == Expected::Absent);
+        // An absent row cannot be skipped, so the copy of a slow creation would wait for it and delay others. But a
+        // renewal beside it has no time for that.
+        let creates = writes.iter().all(|write| write.expected == Expected::Absent);
         let late = late_after(creates).max(self.write_is_late_after());
         let send = || write(self.store.clone(), writes.clone());
         let copy = || -> Attempt<_> {

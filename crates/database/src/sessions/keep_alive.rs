@@ -87,7 +87,9 @@ impl Sessions {
         let entry = self.entry(id);
         let valid_until_before = entry.state.lock().valid_until;
         let _guard = entry.keep_alive_mutex.lock().await;
-        let has_waited_too_long = self.context.now().since(requested_at) >= REQUEST_TIMEOUT;
+        if self.context.now().since(requested_at) >= REQUEST_TIMEOUT {
+            return Err(SessionError::Submit(SubmitError::Unavailable(Unready::StoreDown)));
+        }
         loop {
             let row = self.row(flows, id, &entry).await.map_err(SessionError::Submit)?;
             let Some((revision, record)) = row else {
@@ -104,9 +106,6 @@ impl Sessions {
             let fresh = entry.state.lock().fresh_keep_alive(started_at);
             if let Some(until) = fresh.filter(is_shared) {
                 return Ok((until, record.ttl));
-            }
-            if has_waited_too_long {
-                return Err(SessionError::Submit(SubmitError::Unavailable(Unready::StoreDown)));
             }
             let raised = u64::from(!self.context.has(InjectedBug::KeepsAliveWithoutRaising));
             let keep_alives = record.keep_alives + raised;

@@ -206,7 +206,8 @@ async fn keep_alive_outlasts_silent_creations_before_it() {
     let (faults, server) = server().await;
     let session = open(&server, SESSION_TTL).await;
     *faults.next.lock() = vec![Fault::LostRequest; 3];
-    for lock in ["a", "b"] {
+    // The third shares the keep-alive's batch.
+    for lock in ["a", "b", "c"] {
         tokio::spawn(time_to_grant(server.clone(), lasting(lock, Duration::ZERO)));
     }
     // Paused clock.

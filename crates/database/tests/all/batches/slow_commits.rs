@@ -115,3 +115,18 @@ async fn idle_records_are_deleted_in_batches() {
     assert_eq!(calls.iter().sum::<usize>(), 40);
     assert!(calls.len() <= 10, "{calls:?}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn write_of_a_busy_client_waits_for_two_commits() {
+    let (store, server) = server().await;
+    store.slow_down(COMMIT_TIME);
+    let times = join_all((0..16).map(async |client| {
+        let mut took = None;
+        for cycle in 0..5 {
+            took = time_to_grant(server.clone(), lasting(&format!("{client}/{cycle}"), LONG)).await;
+        }
+        took.unwrap()
+    }));
+    let longest = times.await.into_iter().max().unwrap();
+    assert!(longest < 2 * COMMIT_TIME + PROMPTLY, "{longest:?}");
+}

@@ -51,7 +51,8 @@ pub(crate) trait Connect: Send + Sync + 'static {
         false
     }
 
-    /// Whether the server has given up a wait, as after a stall, and has left no transaction open. The connection is kept.
+    /// Whether the server has given up a wait, as after a stall, and has left no transaction open. The connection is kept,
+    /// so a pool whose requests begin transactions must return false.
     fn is_wait_timeout(_error: &dyn DatabaseError) -> bool {
         false
     }

@@ -1,7 +1,7 @@
 //! Deletes old changes and messages.
 
-use std::sync::Weak;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use super::tables::{Shared, Tables};
@@ -20,12 +20,15 @@ const WRITES_PER_STEP: u64 = 256;
 const STEP_WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Lets programs trim that end before their first round. `number` counts the writes of the partition.
-pub(super) async fn trim_early<T: Tables>(shared: &Shared<T>, partition: usize, number: u64) {
+pub(super) async fn trim_early<T: Tables>(shared: &Arc<Shared<T>>, partition: usize, number: u64) {
     if number.is_multiple_of(WRITES_PER_STEP)
         && !shared.trimming.has_timer_fired.load(Ordering::Relaxed)
     {
+        // In a task, because interrupting it would close its connection.
+        let shared = shared.clone();
+        let step = tokio::spawn(async move { shared.tables.trim(partition).await });
         // After a failure, the next step deletes the rows.
-        let _ = tokio::time::timeout(STEP_WAIT_MAX, shared.tables.trim(partition)).await;
+        let _ = tokio::time::timeout(STEP_WAIT_MAX, step).await;
     }
 }
 

@@ -7,14 +7,16 @@ use tokio::time::{Instant, timeout};
 
 use super::tables::{Shared, Tables};
 use crate::error::StoreError;
-use crate::limits::WATCH_READ_TIMEOUT_MIN;
+
+/// The limit, unless the last read was slow.
+const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
 /// Twice the time of the last read, so that a slow database soon gets the time that it needs.
 pub(super) struct WatchTimeout(Duration);
 
 impl WatchTimeout {
     pub(super) fn new() -> Self {
-        WatchTimeout(WATCH_READ_TIMEOUT_MIN)
+        WatchTimeout(TIMEOUT_MIN)
     }
 
     /// A read that takes too long goes on in the background, because interrupting it would close its connection.
@@ -29,7 +31,7 @@ impl WatchTimeout {
         let mut read = Box::pin(read(shared.clone()));
         let began = Instant::now();
         let result = timeout(self.0, &mut read).await;
-        self.0 = (2 * began.elapsed()).max(WATCH_READ_TIMEOUT_MIN);
+        self.0 = (2 * began.elapsed()).max(TIMEOUT_MIN);
         if result.is_err() {
             tokio::spawn(read);
             shared.tables.check_connections().await;

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use sqlx::Connection;
 use tokio::time::{sleep, timeout};
 
-use super::{Connect, Open, Pool};
+use super::{Connect, Open, Pool, REOPEN_DELAY};
 use crate::drivers::silence;
 
 impl<C: Connect> Pool<C> {
@@ -55,11 +55,16 @@ impl<C: Connect> Pool<C> {
             let _extension = extension;
             sleep(time_limit).await;
             permits.acquire().await.expect("the pool's semaphore is never closed").forget();
-            if vacancies.available_permits() == 0 {
-                idle.connections.lock().pop();
+            loop {
+                if vacancies.available_permits() == 0 {
+                    idle.connections.lock().pop();
+                }
+                // None may be idle, because the last one is being opened or checked.
+                match vacancies.try_acquire() {
+                    Ok(vacancy) => return vacancy.forget(),
+                    Err(_) => sleep(REOPEN_DELAY).await,
+                }
             }
-            drop(idle);
-            vacancies.acquire().await.expect("the pool's semaphore is never closed").forget();
         });
     }
 }
