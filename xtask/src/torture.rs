@@ -44,6 +44,14 @@ const DATABASES: [(&str, usize, usize); 6] = [
     ("zookeeper", 10, 1),
     ("redis", 10, 2),
 ];
+/// Slow and full databases, with the holders as the only load.
+const HARD_CASES: [&str; 5] = [
+    "--database=postgres --fault=db-slow --nodes=2 --holders=200 --sync-millis=500",
+    "--database=postgres --fault=db-full --nodes=1 --holders=10",
+    "--database=mariadb --fault=db-slow --nodes=1 --holders=10 --sync-millis=700",
+    "--database=etcd --unreplicated --fault=db-slow --nodes=1 --holders=10 --sync-millis=1000",
+    "--database=redis --unreplicated --fault=db-slow --nodes=1 --holders=10 --sync-millis=1000",
+];
 /// More than a check over one database uses, so that no two turns share a seed.
 const SEEDS_PER_TURN: usize = 100;
 
@@ -67,7 +75,7 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     run_command(torture)
 }
 
-/// Injects four faults into PostgreSQL and MariaDB, under the debug build. With `--all`, all faults into each database.
+/// Injects four faults into PostgreSQL and MariaDB, and two more into PostgreSQL, under the debug build. With `--all`, all faults into each database.
 pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
     let seed = format!("--seed={}", turn::current(root)? * SEEDS_PER_TURN);
     match arguments {
@@ -80,15 +88,20 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
                 let size = "--histories=4 --side-by-side=2 --seconds=15 --holders=20";
                 let options = format!("--database={database} {seed} {faults} {size}");
                 run_command(debug_run(root, &options))
+            })?;
+            let faults = "--database=postgres --fault=db-slow --fault=db-full --sync-millis=300";
+            let size = "--histories=2 --side-by-side=2 --seconds=30 --nodes=2 --holders=200";
+            run_command(debug_run(root, &format!("{faults} {size} {seed} --only-holders")))
+        }
+        ["--all"] => {
+            let random = DATABASES.map(|(database, histories, at_once)| {
+                format!("--database={database} --histories={histories} --side-by-side={at_once}")
+            });
+            let hard = HARD_CASES.map(|case| format!("{case} --only-holders"));
+            random.into_iter().chain(hard).try_for_each(|options| {
+                run(root, &Vec::from_iter(options.split(' ').chain([&seed, "--seconds=30"])))
             })
         }
-        ["--all"] => DATABASES.into_iter().try_for_each(|(database, histories, at_once)| {
-            let size = format!("--histories={histories} --side-by-side={at_once} --seconds=30");
-            run(
-                root,
-                &Vec::from_iter(["--database", database, &seed].into_iter().chain(size.split(' '))),
-            )
-        }),
         _ => Err("usage: cargo xtask database-faults [--all]".to_owned()),
     }
 }
