@@ -65,7 +65,7 @@ usage: cargo xtask COMMAND
   conformance [PART]        test under faults: python, rust, go, typescript, java, command-line; `suite --all` tests the scenarios
   conformance DRIVER...     test another client, by the command of its driver
   linearizability [--all]   test the checker of histories, also on real nodes; --all adds more faults, and injected bugs
-  database-faults [--all]   inject faults into PostgreSQL and MariaDB under real servers; --all into six databases, 105 times
+  database-faults [--all]   inject faults into PostgreSQL and MariaDB under real servers; --all into six databases, 106 times
   compatibility [--all] [PART...]
                             run the last release's drivers and tests with the present server and libraries; needs the git history;
                             --all adds its slow tests, the Rust interface, output, data, mixed clusters and earlier releases

@@ -45,10 +45,11 @@ const DATABASES: [(&str, usize, usize); 6] = [
     ("redis", 10, 2),
 ];
 /// Slow and full databases, with the holders as the only load.
-const HARD_CASES: [&str; 5] = [
+const HARD_CASES: [&str; 6] = [
     "--database=postgres --fault=db-slow --nodes=2 --holders=200 --sync-millis=500",
     "--database=postgres --fault=db-full --nodes=1 --holders=10",
     "--database=mariadb --fault=db-slow --nodes=1 --holders=10 --sync-millis=700",
+    "--database=mariadb-binlog --fault=db-slow --nodes=1 --holders=200 --sync-millis=300",
     "--database=etcd --unreplicated --fault=db-slow --nodes=1 --holders=10 --sync-millis=1000",
     "--database=redis --unreplicated --fault=db-slow --nodes=1 --holders=10 --sync-millis=1000",
 ];
@@ -115,7 +116,7 @@ fn install_database(name: &str, torture: &mut Command) -> Result<Option<TempDir>
             torture.env("PATH", path);
             return Ok(Some(installation));
         }
-        "mariadb" => "mysql",
+        "mariadb" | "mariadb-binlog" => "mysql",
         _ => name,
     };
     let known = Database::named(debian).map(|database| Tool::Database(database.name));

@@ -51,8 +51,8 @@ impl MariaDb {
 
     /// Starts a server for a disk that can hang. `TMPDIR` may be in `/dev/shm`, where MariaDB writes its log without system
     /// calls.
-    pub fn start_outside_shared_memory() -> Result<Self, ServerError> {
-        Self::start_in(Path::new("/tmp"), &[])
+    pub fn start_outside_shared_memory(settings: &[&str]) -> Result<Self, ServerError> {
+        Self::start_in(Path::new("/tmp"), settings)
     }
 
     fn start_in(parent: &Path, settings: &[&str]) -> Result<Self, ServerError> {

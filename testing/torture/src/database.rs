@@ -21,6 +21,7 @@ use crate::history::DatabaseLimits;
 const MEMBERS: usize = 3;
 /// The user of PostgreSQL. A superuser would have no limit of connections.
 const POSTGRES_USER: &str = "locks";
+const BINARY_LOG: [&str; 3] = ["--log-bin", "--sync-binlog=1", "--server-id=1"];
 /// The default of the Sentinels, which no fault exceeds. So there is no failover, and Redis may lose no write.
 const DOWN_AFTER_MILLIS: &str = "30000";
 
@@ -31,6 +32,8 @@ pub enum DatabaseKind {
     Postgres,
     /// One server, without a binary log
     Mariadb,
+    /// One server, with a binary log
+    MariadbBinlog,
     /// One server, without a binary log
     Mysql,
     /// Three members
@@ -204,8 +207,9 @@ fn start_members(
             let url = format!("postgres://{POSTGRES_USER}:{password}@{host}/locks");
             (url, Members::Postgres(postgres))
         }
-        DatabaseKind::Mariadb => {
-            let mariadb = MariaDb::start_outside_shared_memory()?;
+        DatabaseKind::Mariadb | DatabaseKind::MariadbBinlog => {
+            let settings = if kind == DatabaseKind::MariadbBinlog { &BINARY_LOG[..] } else { &[] };
+            let mariadb = MariaDb::start_outside_shared_memory(settings)?;
             // A new table with a file of its own grows page by page, and each step blocks it for several syncs.
             mariadb.sql("", "SET GLOBAL innodb_file_per_table = OFF")?;
             let host = relays.hosts([mariadb.port]);

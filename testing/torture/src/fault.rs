@@ -92,7 +92,8 @@ impl Fault {
     pub fn applies_to(self, database: Option<DatabaseKind>) -> bool {
         match self {
             Fault::DbFull => {
-                matches!(database, Some(DatabaseKind::Postgres | DatabaseKind::Mariadb))
+                use DatabaseKind::{Mariadb, MariadbBinlog, Postgres};
+                matches!(database, Some(Postgres | Mariadb | MariadbBinlog))
             }
             _ => self.is_of_database() == database.is_some(),
         }

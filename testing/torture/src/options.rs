@@ -45,7 +45,7 @@ pub struct Options {
     #[arg(long, requires = "database")]
     pub only_holders: bool,
     /// How much longer each sync takes during the fault `db-slow`
-    #[arg(long, value_name = "MILLISECONDS", default_value_t = 200)]
+    #[arg(long, value_name = "MILLISECONDS", default_value_t = 100)]
     pub sync_millis: u64,
     /// Number of histories
     #[arg(long, value_name = "N", default_value_t = 1)]

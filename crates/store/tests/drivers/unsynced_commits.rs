@@ -33,7 +33,7 @@ const READS: [Read; 5] = [
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_read_returns_a_commit_that_a_crash_takes_back() {
-    let (disk, server) = FaultyDisk::under(MariaDb::start_outside_shared_memory).unwrap();
+    let (disk, server) = FaultyDisk::under(|| MariaDb::start_outside_shared_memory(&[])).unwrap();
     let database = server.fresh_database().unwrap();
     let url = format!("mysql://{}@127.0.0.1:{}/{database}?timeout=60", server.login(), server.port);
     let count = |query, text| server.sql(&database, query).unwrap().matches(text).count();
