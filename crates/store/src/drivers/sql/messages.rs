@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::change_poller::PollerGuard;
 use super::tables::{CHANGES_READ_MAX, Shared, Tables, number};
+use super::watch_timeout::WatchTimeout;
 use crate::drivers::options::jittered;
 use crate::error::StoreError;
 use crate::key::Topic;
@@ -58,6 +59,7 @@ struct MessageReader<T: MessageRows> {
     topics: Vec<Topic>,
     position: u64,
     ready: VecDeque<Event>,
+    timeout: WatchTimeout,
 }
 
 /// Subscribes to topics from the moment of [`Event::Listening`].
@@ -82,13 +84,23 @@ pub(crate) fn subscribe_to_rows<T: MessageRows>(
 impl<T: MessageRows> MessageReader<T> {
     async fn begin(shared: Arc<Shared<T>>, topics: Vec<Topic>) -> Self {
         let (news, poller) = (shared.newest.subscribe(), shared.poller());
+        let mut timeout = WatchTimeout::new();
         let position = loop {
-            if let Ok(counters) = shared.tables.counters().await {
+            let read = timeout.run(&shared, |shared| async move { shared.tables.counters().await });
+            if let Ok(counters) = read.await {
                 break counters[T::PARTITIONS];
             }
             tokio::time::sleep(jittered(RETRY_DELAY)).await;
         };
-        MessageReader { shared, news, _poller: poller, topics, position, ready: VecDeque::new() }
+        MessageReader {
+            shared,
+            news,
+            _poller: poller,
+            topics,
+            position,
+            ready: VecDeque::new(),
+            timeout,
+        }
     }
 
     async fn next(&mut self) -> Event {
@@ -112,7 +124,11 @@ impl<T: MessageRows> MessageReader<T> {
 
     /// Whether the position has advanced.
     async fn read(&mut self) -> Result<bool, StoreError> {
-        let read = self.shared.tables.messages(self.position).await?;
+        let after = self.position;
+        let read = self
+            .timeout
+            .run(&self.shared, |shared| async move { shared.tables.messages(after).await });
+        let read = read.await?;
         let (newest, low) = (number(read.newest)?, number(read.low)?);
         if self.position < low || self.position > newest {
             self.ready.push_back(Event::Listening);

@@ -19,7 +19,7 @@ impl WatchTimeout {
         WatchTimeout(TIMEOUT_MIN)
     }
 
-    /// A read that takes too long goes on in the background, because interrupting it would close its connection.
+    /// The read goes on if it takes too long, or if its watch is dropped. Interrupting it would close its connection.
     pub(super) async fn run<D: Tables, T: Send + 'static, F>(
         &mut self,
         shared: &Arc<Shared<D>>,
@@ -28,14 +28,13 @@ impl WatchTimeout {
     where
         F: Future<Output = Result<T, StoreError>> + Send + 'static,
     {
-        let mut read = Box::pin(read(shared.clone()));
         let began = Instant::now();
-        let result = timeout(self.0, &mut read).await;
+        let result = timeout(self.0, tokio::spawn(read(shared.clone()))).await;
         self.0 = (2 * began.elapsed()).max(TIMEOUT_MIN);
-        if result.is_err() {
-            tokio::spawn(read);
+        let Ok(ended) = result else {
             shared.tables.check_connections().await;
-        }
-        result.unwrap_or_else(|_| Err(StoreError::Unavailable("no answer in time".into())))
+            return Err(StoreError::Unavailable("no answer in time".into()));
+        };
+        ended.map_err(|error| StoreError::Unavailable(error.to_string()))?
     }
 }
