@@ -129,8 +129,8 @@ async fn new_lock_is_granted_although_its_request_or_response_is_lost() {
 
 #[tokio::test(start_paused = true)]
 async fn keep_alives_go_on_when_all_slots_are_silent() {
-    // PostgreSQL gets only a single write and one batch at a time.
-    for (driver, calls) in [("mysql", 5), ("postgres", 2)] {
+    // PostgreSQL gets one batch at a time.
+    for (driver, calls) in [("mysql", 5), ("postgres", 1)] {
         let (faults, server) = server_of(driver).await;
         let sessions = open_sessions(&server, 20).await;
         *faults.next.lock() = vec![Fault::LostRequest; calls];
@@ -180,11 +180,11 @@ async fn batch_whose_response_is_lost_leaves_the_server_ready() {
     let status = server.watch_status();
     let keep_alives = join_all(sessions.into_iter().map(|it| time_to_keep_alive(&server, it)));
     tokio::join!(keep_alives, async {
-        // Paused clock. By then, two were sent alone.
+        // Paused clock. By then, the first was sent alone.
         sleep(CALL_TIME / 2).await;
         *faults.next.lock() = vec![Fault::LostResponse];
     });
-    assert_eq!(server.metrics().unknown(), 6);
+    assert_eq!(server.metrics().unknown(), 7);
     assert!(!status.has_changed().unwrap());
 }
 
