@@ -44,6 +44,9 @@ const DATABASES: [(&str, usize, usize); 6] = [
     ("zookeeper", 10, 1),
     ("redis", 10, 2),
 ];
+/// The longest syncs that the reference allows for three servers.
+const SYNC_MILLIS: u32 = 200;
+const REDIS_SYNC_MILLIS: u32 = 30;
 /// Slow and full databases, with the holders as the only load.
 const HARD_CASES: [&str; 6] = [
     "--database=postgres --fault=db-slow --nodes=2 --holders=200 --sync-millis=500",
@@ -96,7 +99,9 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
         }
         ["--all"] => {
             let random = DATABASES.map(|(database, histories, at_once)| {
-                format!("--database={database} --histories={histories} --side-by-side={at_once}")
+                let size = format!("--histories={histories} --side-by-side={at_once}");
+                let sync_millis = if database == "redis" { REDIS_SYNC_MILLIS } else { SYNC_MILLIS };
+                format!("--database={database} {size} --sync-millis={sync_millis}")
             });
             let hard = HARD_CASES.map(|case| format!("{case} --only-holders"));
             random.into_iter().chain(hard).try_for_each(|options| {
