@@ -34,7 +34,7 @@ async def server_restarts_quickly(fixture: Fixture) -> None:
     await expect_no_harm(fixture, restart)
 
 
-@rule(1, finds={"ignores_expires_in": LOST})
+@rule(1, finds={"ignores_expires_in": "no earlier keep-alive"})
 async def keep_alive_shares_an_earlier_write(fixture: Fixture) -> None:
     is_shortened = asyncio.Event()
 
@@ -42,10 +42,13 @@ async def keep_alive_shares_an_earlier_write(fixture: Fixture) -> None:
         exchange.change_response(**{field: exchange.response[field] / 2 for field in ("valid_for", "expires_in")})
         is_shortened.set()
 
-    driver, token = await hold_behind_one_address(fixture)
+    await hold_behind_one_address(fixture)
     fixture.proxy.response_faults["keepalive"] = once(shorten)
     await asyncio.wait_for(is_shortened.wait(), LIMIT)
-    await expect_held(fixture, driver, "a", token)
+    before = len(fixture.proxy.received("keepalive"))
+    # Real time: the next keep-alive is due at once, and not after a third of the TTL.
+    await asyncio.sleep(NOTICE_MAX)
+    assert len(fixture.proxy.received("keepalive")) > before, "no earlier keep-alive"
 
 
 async def silence(fixture: Fixture) -> None:
