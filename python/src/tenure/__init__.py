@@ -14,7 +14,6 @@ from tenure._election import Leader
 from tenure._lease import Recall
 from tenure._resources import Resource
 from tenure._schedules import scheduled_at
-from tenure._settings import SettingsError
 from tenure._stop import Stop
 from tenure._streams import Change, Message
 from tenure._table import Row
@@ -26,6 +25,7 @@ from tenure.errors import (
     LockLostError,
     OutcomeUnknownError,
     RequestError,
+    SettingsError,
     TenureError,
     UnavailableError,
 )

@@ -8,9 +8,10 @@ from functools import partial
 from pathlib import Path
 
 from tenure._clock import now
-from tenure._settings import DEFAULT_URL, Settings, SettingsError, unreadable
+from tenure._settings import DEFAULT_URL, Settings, unreadable
 from tenure._signals import raise_if_from_handler
 from tenure._url import Proxy, parse_proxy
+from tenure.errors import SettingsError
 
 log = logging.getLogger("tenure")
 

@@ -15,11 +15,11 @@ import tempfile
 from collections.abc import Iterator, Mapping, Sequence
 
 from tenure import _problems, _process
-from tenure._settings import Settings, SettingsError, this_process
+from tenure._settings import Settings, this_process
 from tenure._signals import raise_if_from_handler
 from tenure._sync import Latch, start_thread
 from tenure._url import Server, redacted
-from tenure.errors import TenureError, UnavailableError
+from tenure.errors import SettingsError, TenureError, UnavailableError
 
 log = logging.getLogger("tenure")
 

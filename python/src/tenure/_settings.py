@@ -19,7 +19,7 @@ from urllib.parse import urlsplit
 from tenure import _paths
 from tenure._arguments import parse_duration
 from tenure._signals import raise_if_from_handler
-from tenure.errors import TenureError
+from tenure.errors import SettingsError
 
 if sys.version_info >= (3, 11):
     from tomllib import loads as parse_toml
@@ -44,10 +44,6 @@ _IN_FILE: dict[str, type | tuple[type, ...]] = {
     "proxy": str,
     "headers": dict,
 }
-
-
-class SettingsError(TenureError, ValueError):
-    """A URL, a variable or a file with settings is wrong."""
 
 
 @dataclass(frozen=True)

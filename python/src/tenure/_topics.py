@@ -20,11 +20,10 @@ from tenure._client import Client
 from tenure._clock import now
 from tenure._multiplex import Arrival, Streams
 from tenure._problems import OverloadError, closed, is_rate_limit
-from tenure._settings import SettingsError
 from tenure._streams import Message
 from tenure._sync import Latch, Wakeup
 from tenure._transport import ANSWER_MAX
-from tenure.errors import RequestError, TenureError, UnavailableError
+from tenure.errors import RequestError, SettingsError, TenureError, UnavailableError
 
 log = logging.getLogger("tenure")
 

@@ -8,8 +8,8 @@ from dataclasses import dataclass, field
 from functools import cached_property
 from urllib.parse import unquote_to_bytes, urlsplit
 
-from tenure._settings import SettingsError
 from tenure._sync import Latch
+from tenure.errors import SettingsError
 
 SERVERS_MAX = 32
 # What the program `tenure` opens itself, in a child process.

@@ -10,6 +10,7 @@ __all__ = [
     "LockLostError",
     "OutcomeUnknownError",
     "RequestError",
+    "SettingsError",
     "TenureError",
     "UnavailableError",
 ]
@@ -85,6 +86,10 @@ class LockLostError(TenureError):
         self.reason = reason
         self.by = by
         self.why = why
+
+
+class SettingsError(TenureError, ValueError):
+    """A URL, a variable or a file with settings is wrong."""
 
 
 class UnavailableError(TenureError, ConnectionError):
