@@ -33,11 +33,11 @@ def found(**given: str) -> Settings:
 
 def test_caller_comes_before_variables_and_files(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file.write_text('url = "http://file:1"\napi_key = "of-the-file"\nconnect_timeout = "500ms"\n')
-    assert found().url == "http://file:1"
+    assert (found().url, found().api_key) == ("http://file:1", "of-the-file")
     monkeypatch.setenv("TENURE_URL", "http://variable:1")
     monkeypatch.setenv("TENURE_CONNECT_TIMEOUT", "1m")
     settings = found()
-    assert (settings.url, settings.api_key, settings.connect_timeout) == ("http://variable:1", "of-the-file", 60.0)
+    assert (settings.url, settings.api_key, settings.connect_timeout) == ("http://variable:1", None, 60.0)
     assert found(url="http://caller:1", api_key="a").url == "http://caller:1"
 
 

@@ -83,6 +83,7 @@ class Options:
             # Often the text of a file, with its line end.
             api_key=None if api_key is None else _settings.key_in(_arguments.string(api_key, "api_key"), "api_key"),
             connect_timeout=None if retry is None else _arguments.seconds(retry, "retry", most=float("inf")),
+            is_tls_given=tls is not None,
         )
         checked_note = None if note is None else _arguments.line(note, "note")
         ttl = _arguments.ttl(session_ttl, "session_ttl")

@@ -2,7 +2,7 @@
 
 In this order: what the caller sets; the environment (`TENURE_URL`, `TENURE_API_KEY`, …);
 `~/.config/tenure/client.toml`; on Windows `%APPDATA%/tenure/client.toml`; `/etc/tenure/client.toml`; and the key that a
-server on this machine has left in its data directory.
+server on this machine has left in its data directory. The key and the headers of a file go only to that file's servers.
 """
 
 import math
@@ -11,12 +11,10 @@ import re
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, fields, replace
-from ipaddress import ip_address
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
-from tenure import _paths
+from tenure import _paths, _url
 from tenure._arguments import parse_duration
 from tenure._signals import raise_if_from_handler
 from tenure.errors import SettingsError
@@ -58,6 +56,8 @@ class Settings:
     connect_timeout: float | None = None
     proxy: str | None = field(default=None, repr=False)
     headers: Mapping[str, str] = field(default_factory=dict, repr=False)
+    is_tls_given: bool = False
+    """Whether the caller's context replaces `ca`, `cert` and `key`."""
     forbidden: tuple[Path, ...] = ()
     """Files that were skipped for lack of permission. They may not exist."""
     labels: Mapping[str, str] = field(default_factory=dict)
@@ -79,23 +79,58 @@ class Settings:
         return replace(self, **missing, headers={**other.headers, **self.headers}, labels=labels)
 
 
+@dataclass(frozen=True)
+class _File:
+    """A `client.toml`."""
+
+    path: Path
+    settings: Settings
+    """With the URL as it is written, and without the key of `api_key_file`."""
+    api_key_file: str | None = field(repr=False)
+
+    def is_for(self, servers: tuple[_url.Server, ...], found: Settings) -> bool:
+        """Whether all these servers may get its key and its headers."""
+        if not self.settings.url:
+            return True
+        named = {server.origin for server in self.servers(self.settings.url)}
+        is_own_ca = self.settings.ca is not None and self.settings.ca == found.ca and not found.is_tls_given
+        return all(server.origin in named or (server.is_encrypted and is_own_ca) for server in servers)
+
+    def servers(self, url: str) -> tuple[_url.Server, ...]:
+        """Those of a URL in this file. A URL that is not used must cause no warning or error."""
+        try:
+            return _url.parse(_paths.url(url, self.path.parent)).servers if _url.parse(url).servers else ()
+        except SettingsError as error:
+            raise_if_from_handler(error)
+            return ()
+
+    def read_key(self) -> str | None:
+        """Its API key, if it has one."""
+        if self.api_key_file is None:
+            return self.settings.api_key
+        label = _label(self.api_key_file, f"api_key_file in {self.path}")
+        return _read_key(_paths.full(self.api_key_file, self.path.parent), label)
+
+
 def find(given: Settings, environment: Mapping[str, str] = os.environ, system: Path = Path("/")) -> Settings:
     """Completes settings from the environment and from files."""
     variables = {name: value for name, value in environment.items() if name.startswith("TENURE_") and value}
     found = given.completed_by(_from_variables(variables))
-    if found.url:
-        found = replace(found, url=_paths.url_with_home(found.url))
     forbidden: list[Path] = []
-    for path in _files(environment, system):
-        if (text := _read_optional(path, _is_absent, forbidden)) is not None:
-            of_file = _from_file(path, text, needs_key=found.api_key is None)
-            # A URL that is not used must cause no warning or error about its data.
-            if found.url is None and of_file.url:
-                of_file = replace(of_file, url=_url_beside(path, of_file.url))
-            found = found.completed_by(of_file)
-    if found.url is None:
-        found = replace(found, url=DEFAULT_URL)
-    if found.api_key is None and _is_local(found.url or ""):
+    files = [
+        _from_file(path, text)
+        for path in _files(environment, system)
+        if (text := _read_optional(path, _is_absent, forbidden)) is not None
+    ]
+    url = _url_in_use(found.url, files)
+    servers, found = _url.parse(url).servers, replace(found, url=url)
+    for file in files:
+        found = found.completed_by(replace(file.settings, api_key=None, headers={}))
+    for file in files:
+        if servers and file.is_for(servers, found):
+            api_key = found.api_key or file.read_key()
+            found = found.completed_by(Settings(api_key=api_key, headers=file.settings.headers))
+    if found.api_key is None and servers and all(server.is_local() for server in servers):
         path = _paths.file(os.path.join(variables.get("TENURE_DATA", DEFAULT_DATA), KEY_FILE))
         # The user has not named this file, so it may belong to another user.
         if (text := _read_optional(path, lambda *_: True, forbidden)) is not None:
@@ -208,7 +243,7 @@ def header_fault(name: str, value: object) -> str | None:
     return None
 
 
-def _from_file(path: Path, text: str, needs_key: bool) -> Settings:
+def _from_file(path: Path, text: str) -> _File:
     try:
         content: dict[str, Any] = parse_toml(text)
     except (ValueError, RecursionError) as error:
@@ -227,13 +262,9 @@ def _from_file(path: Path, text: str, needs_key: bool) -> Settings:
     def beside(name: str) -> Path | None:
         return _paths.full(content[name], path.parent) if name in content else None
 
-    api_key = None
-    if "api_key" in content:
-        api_key = key_in(str(content["api_key"]), f"{path}: api_key")
-    elif needs_key and (key_file := beside("api_key_file")):
-        api_key = _read_key(key_file, _label(content["api_key_file"], f"api_key_file in {path}"))
+    api_key = key_in(content["api_key"], f"{path}: api_key") if "api_key" in content else None
     timeout = content.get("connect_timeout")
-    return Settings(
+    settings = Settings(
         url=content.get("url"),
         api_key=api_key,
         ca=beside("ca"),
@@ -244,13 +275,19 @@ def _from_file(path: Path, text: str, needs_key: bool) -> Settings:
         headers=_checked(content.get("headers", {}), str(path)),
         labels={name: _label(content[name], f"{name} in {path}") for name in _TLS_VARIABLES if name in content},
     )
+    return _File(path, settings, content.get("api_key_file"))
 
 
-def _url_beside(path: Path, url: str) -> str:
-    try:
-        return _paths.url(url, path.parent)
-    except _paths.UnclearPathError as error:
-        raise SettingsError(f"{path}: url: {error}") from None
+def _url_in_use(given: str | None, files: list[_File]) -> str:
+    if given is not None:
+        return _paths.url_with_home(given) or DEFAULT_URL
+    for file in files:
+        if file.settings.url is not None:
+            try:
+                return _paths.url(file.settings.url, file.path.parent) or DEFAULT_URL
+            except _paths.UnclearPathError as error:
+                raise SettingsError(f"{file.path}: url: {error}") from None
+    return DEFAULT_URL
 
 
 def _read_key(path: Path, label: str) -> str:
@@ -280,18 +317,3 @@ def _is_absent(path: Path, error: OSError) -> bool:
     if isinstance(error, PermissionError):
         return not os.path.lexists(path)
     return isinstance(error, FileNotFoundError | NotADirectoryError)
-
-
-def _is_local(url: str) -> bool:
-    """Whether all servers of a URL are on this machine. The key of a local server goes nowhere else."""
-
-    def is_loopback(one: str) -> bool:
-        if one.lower().startswith("unix:"):
-            return True
-        try:
-            host = urlsplit(one).hostname or ""
-            return host == "localhost" or ip_address(host).is_loopback
-        except ValueError:
-            return False
-
-    return all(is_loopback(one.strip()) for one in url.split(","))

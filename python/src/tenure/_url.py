@@ -6,6 +6,7 @@ from base64 import b64encode
 from collections.abc import Callable
 from dataclasses import dataclass, field
 from functools import cached_property
+from ipaddress import ip_address
 from urllib.parse import unquote_to_bytes, urlsplit
 
 from tenure._sync import Latch
@@ -60,6 +61,18 @@ class Server:
     def place(self) -> str:
         """Host and port for `CONNECT`."""
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+    @property
+    def origin(self) -> tuple[bool, str, str | None]:
+        """Equal for all URLs of one server."""
+        return self.is_encrypted, self.place, self.socket
+
+    def is_local(self) -> bool:
+        """Whether it is on loopback or has a Unix socket."""
+        try:
+            return self.host == "localhost" or ip_address(self.host).is_loopback
+        except ValueError:
+            return False
 
 
 @dataclass(frozen=True)

@@ -1,0 +1,93 @@
+"""Which servers get a key and headers."""
+
+import ssl
+from pathlib import Path
+
+import pytest
+from harness.certificates import Authority
+
+import tenure
+from tenure import _settings
+from tenure._credentials import Credentials
+from tenure._settings import Settings
+
+SECRETS = 'api_key = "of-the-file"\nheaders.X-Secret = "a"\n'
+
+
+@pytest.fixture
+def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The settings of this user."""
+    monkeypatch.chdir(tmp_path)
+    file = tmp_path / ".config/tenure/client.toml"
+    file.parent.mkdir(parents=True)
+    return file
+
+
+def credentials(url: str | None = None, tls: ssl.SSLContext | None = None) -> Credentials:
+    """What a client would send. It does not connect."""
+    with tenure.Tenure(url, tls=tls) as locks:
+        return locks._client.transport()._credentials.current
+
+
+@pytest.mark.parametrize(
+    ("of_file", "in_use", "is_sent"),
+    [
+        ("", "http://a", True),
+        ("http://a", "HTTP://A:80/path?prefix=x", True),
+        ("https://a:443/path,https://b?prefix=x", "https://b,https://a", True),
+        ("unix:socket", "unix:~/.config/tenure/socket", True),
+        ("unix:/a", "unix:/b", False),
+        ("unix:/a", "http://localhost", False),
+        ("http://a", "http://b", False),
+        ("https://a", "https://b", False),
+        ("http://a:1", "http://a:2", False),
+        ("https://a:1", "http://a:1", False),
+        ("http://a:1", "https://a:1", False),
+        ("http://a", "http://a,http://b", False),
+        ("http://localhost", "http://127.0.0.1", False),
+        ("http://a", "", False),
+        ("http://a:port", "http://a", False),
+        ("file:~ann/locks", "http://a", False),
+    ],
+)
+def test_secrets_of_a_file_go_to_its_servers(file: Path, of_file: str, in_use: str, is_sent: bool) -> None:
+    file.write_text(SECRETS + (f'url = "{of_file}"' if of_file else ""))
+    assert credentials(in_use).headers == ("X-Secret: a\r\nAuthorization: Bearer of-the-file\r\n" if is_sent else "")
+
+
+def test_secrets_of_a_file_go_to_servers_that_its_authority_verifies(
+    file: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file.write_text(SECRETS + 'url = "https://a,unix:/a"\nca = "ca"')
+    assert credentials("https://b,unix:/a").has_key
+    assert not credentials("https://b,http://c").headers
+    assert not credentials("https://b", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)).headers
+    monkeypatch.setenv("TENURE_CA", "other")
+    assert not credentials("https://b").headers
+    assert credentials("https://a").has_key
+    monkeypatch.setenv("TENURE_CA", str(file.parent / "ca"))
+    assert credentials("https://b").has_key
+
+
+def test_own_authority_is_the_only_one(file: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("SSL_CERT_FILE", str(Authority(file.parent, "system").root))
+    file.write_text(f'ca = "{Authority(file.parent, "own").root}"')
+    assert [one["subject"] for one in credentials().tls().get_ca_certs()] == [((("commonName", "own-ca"),),)]
+
+
+def test_search_goes_on_after_the_file_of_another_server(file: Path, tmp_path: Path) -> None:
+    def found(url: str) -> Settings:
+        return _settings.find(Settings(), {"HOME": str(tmp_path), "TENURE_URL": url}, tmp_path)
+
+    file.write_text('url = "https://a"\napi_key_file = "missing"\nca = "ca"\nconnect_timeout = 3')
+    (of_system := tmp_path / "etc/tenure/client.toml").parent.mkdir(parents=True)
+    of_system.write_text(SECRETS + 'url = "http://b"\nca = "ca"')
+    (tmp_path / "tenure-data").mkdir()
+    (tmp_path / "tenure-data/api-key").write_text("local")
+    assert found("http://127.0.0.1").api_key == "local"
+    assert (found("http://127.0.0.1").ca, found("http://127.0.0.1").connect_timeout) == (file.parent / "ca", 3)
+    assert found("memory:").api_key is None
+    file.write_text('url = "https://a"\nca = "ca"')
+    assert found("https://c").api_key is None
+    file.write_text('url = "https://a"\napi_key = "of-the-user"')
+    assert found("https://c").api_key == "of-the-file"
