@@ -1,5 +1,6 @@
 """Which servers get a key and headers."""
 
+import re
 import ssl
 from pathlib import Path
 
@@ -91,3 +92,49 @@ def test_search_goes_on_after_the_file_of_another_server(file: Path, tmp_path: P
     assert found("https://c").api_key is None
     file.write_text('url = "https://a"\napi_key = "of-the-user"')
     assert found("https://c").api_key == "of-the-file"
+
+
+@pytest.mark.parametrize(
+    ("of_file", "in_use", "refused"),
+    [
+        ("", "https://a,HTTP://B/path", "b:80"),
+        ("", "http://[::2]:1", "[::2]:1"),
+        ("", "http://LOCALHOST,http://127.1.2.3,http://[::1],unix:/a", None),
+        ("", "memory:", None),
+        ("https://a:7420", "http://A:7420", "a:7420"),
+        ("http://a:7420", None, "a:7420"),
+        ("https://b, https://a", "http://c, HTTP://a", "a:80"),
+        ("https://a", "http://a:443", "a:443"),
+        ("https://a:7420", "http://b:7420,http://a:7421", None),
+        ("https://myhttps:1", "http://myhttp:1", None),
+        ("https://localhost", "http://localhost", None),
+    ],
+)
+def test_authority_of_a_file_forbids_plain_http(
+    file: Path, of_file: str, in_use: str | None, refused: str | None
+) -> None:
+    file.write_text('ca = "ca"\n' + (f'url = "{of_file}"' if of_file else ""))
+    if refused:
+        with pytest.raises(tenure.SettingsError, match=re.escape(f"http://{refused} is not encrypted")):
+            credentials(in_use)
+    else:
+        credentials(in_use)
+
+
+def test_authority_from_elsewhere_forbids_plain_http(
+    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    file.write_text('url = "https://a"\nca = "ca"')
+    (of_system := tmp_path / "etc/tenure/client.toml").parent.mkdir(parents=True)
+    of_system.write_text('url = "https://b"\nca = "overridden"')
+    with pytest.raises(tenure.SettingsError, match="not encrypted"):
+        _settings.find(Settings(url="http://b"), system=tmp_path)
+    with pytest.raises(tenure.SettingsError, match="not encrypted"):
+        credentials("http://c", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
+    monkeypatch.setenv("TENURE_CA", "ca")
+    with pytest.raises(tenure.SettingsError) as caught:
+        credentials("http://c:7420")
+    assert str(caught.value) == (
+        "http://c:7420 is not encrypted, although a certificate authority is configured for it"
+        " (check TENURE_CA, or ca in client.toml): use https://"
+    )

@@ -124,6 +124,7 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
     ]
     url = _url_in_use(found.url, files)
     servers, found = _url.parse(url).servers, replace(found, url=url)
+    _refuse_plain_http(url, found, files)
     for file in files:
         found = found.completed_by(replace(file.settings, api_key=None, headers={}))
     for file in files:
@@ -288,6 +289,23 @@ def _url_in_use(given: str | None, files: list[_File]) -> str:
             except _paths.UnclearPathError as error:
                 raise SettingsError(f"{file.path}: url: {error}") from None
     return DEFAULT_URL
+
+
+def _refuse_plain_http(url: str, given: Settings, files: list[_File]) -> None:
+    """An authority shows that the user expects TLS. That of a file with a URL is only for the servers of this URL."""
+
+    def as_https(text: str) -> str:
+        return re.sub(r"(?i)(^|,)\s*http:", r"\1https:", text)
+
+    with_ca = [file for file in files if file.settings.ca]
+    is_for_all = given.ca or given.is_tls_given or any(not file.settings.url for file in with_ca)
+    named = {one.origin for file in with_ca if file.settings.url for one in file.servers(as_https(file.settings.url))}
+    for server, encrypted in zip(_url.parse(url).servers, _url.parse(as_https(url)).servers, strict=True):
+        if not server.is_encrypted and not server.is_local() and (is_for_all or encrypted.origin in named):
+            raise SettingsError(
+                f"http://{server.place} is not encrypted, although a certificate authority is configured for it"
+                " (check TENURE_CA, or ca in client.toml): use https://"
+            )
 
 
 def _read_key(path: Path, label: str) -> str:
