@@ -1,11 +1,13 @@
 """Which servers get a key and headers."""
 
+import os
 import re
 import ssl
 from pathlib import Path
 
 import pytest
 from harness.certificates import Authority
+from peers import Caller, caller_fixture  # noqa: F401
 
 import tenure
 from tenure import _settings
@@ -22,6 +24,13 @@ def file(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     file = tmp_path / ".config/tenure/client.toml"
     file.parent.mkdir(parents=True)
     return file
+
+
+@pytest.fixture
+def local_key(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The key that a server on this machine has left."""
+    (tmp_path / "api-key").write_text("local")
+    monkeypatch.setenv("TENURE_DATA", str(tmp_path))
 
 
 def credentials(url: str | None = None, tls: ssl.SSLContext | None = None) -> Credentials:
@@ -76,15 +85,14 @@ def test_own_authority_is_the_only_one(file: Path, monkeypatch: pytest.MonkeyPat
     assert [one["subject"] for one in credentials().tls().get_ca_certs()] == [((("commonName", "own-ca"),),)]
 
 
+@pytest.mark.usefixtures("local_key")
 def test_search_goes_on_after_the_file_of_another_server(file: Path, tmp_path: Path) -> None:
     def found(url: str) -> Settings:
-        return _settings.find(Settings(), {"HOME": str(tmp_path), "TENURE_URL": url}, tmp_path)
+        return _settings.find(Settings(), {**os.environ, "TENURE_URL": url}, tmp_path)
 
     file.write_text('url = "https://a"\napi_key_file = "missing"\nca = "ca"\nconnect_timeout = 3')
     (of_system := tmp_path / "etc/tenure/client.toml").parent.mkdir(parents=True)
     of_system.write_text(SECRETS + 'url = "http://b"\nca = "ca"')
-    (tmp_path / "tenure-data").mkdir()
-    (tmp_path / "tenure-data/api-key").write_text("local")
     assert found("http://127.0.0.1").api_key == "local"
     assert (found("http://127.0.0.1").ca, found("http://127.0.0.1").connect_timeout) == (file.parent / "ca", 3)
     assert found("memory:").api_key is None
@@ -138,3 +146,41 @@ def test_authority_from_elsewhere_forbids_plain_http(
         "http://c:7420 is not encrypted, although a certificate authority is configured for it"
         " (check TENURE_CA, or ca in client.toml): use https://"
     )
+
+
+@pytest.mark.usefixtures("local_key")
+@pytest.mark.parametrize("is_in_file", [False, True])
+def test_local_key_goes_through_no_proxy(file: Path, monkeypatch: pytest.MonkeyPatch, is_in_file: bool) -> None:
+    if is_in_file:
+        file.write_text('url = "http://a"\nproxy = "http://proxy"')
+    else:
+        monkeypatch.setenv("TENURE_PROXY", "http://proxy")
+    for url in ("http://127.0.0.1", "https://localhost", "unix:/a,http://[::1]"):
+        assert not credentials(url).has_key
+    assert credentials("unix:/a").has_key
+
+
+@pytest.mark.usefixtures("local_key")
+def test_host_that_resembles_loopback_gets_no_local_key() -> None:
+    assert credentials("HTTP://LOCALHOST").has_key
+    for host in ("localhost.a", r"localhost\.a", "127.0.0.1.a", "127.0.0.256", "a/@localhost", "a?prefix=@localhost"):
+        assert not credentials(f"http://{host}").has_key
+    for host in ("localhost:1@a/", "127.0.0.1#@a", r"localhost\@a", r"a\@localhost", "local\thost"):
+        with pytest.raises(tenure.SettingsError):
+            credentials(f"http://{host}")
+
+
+@pytest.mark.usefixtures("local_key")
+def test_key_follows_no_redirect_and_no_proxy_of_other_programs(
+    caller: Caller, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    other = caller.peer()
+    redirect = f"HTTP/1.1 307 Elsewhere\r\nLocation: {other.url}\r\nContent-Length: 0\r\n\r\n".encode()
+    server = caller.peer(lambda peer, connection: peer.respond(connection, redirect))
+    for name in ("HTTP_PROXY", "http_proxy", "ALL_PROXY"):
+        monkeypatch.setenv(name, other.url)
+    caller.connect(server.url)
+    with pytest.raises(tenure.TenureError, match="redirects are not followed"):
+        caller.post()
+    assert b"Bearer local" in server.heads[0]
+    assert not other.connections

@@ -131,7 +131,9 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
         if servers and file.is_for(servers, found):
             api_key = found.api_key or file.read_key()
             found = found.completed_by(Settings(api_key=api_key, headers=file.settings.headers))
-    if found.api_key is None and servers and all(server.is_local() for server in servers):
+    # A proxy carries the requests for loopback, too, and can be on another machine.
+    stays_local = all(server.socket or (server.is_local() and not found.proxy) for server in servers)
+    if found.api_key is None and servers and stays_local:
         path = _paths.file(os.path.join(variables.get("TENURE_DATA", DEFAULT_DATA), KEY_FILE))
         # The user has not named this file, so it may belong to another user.
         if (text := _read_optional(path, lambda *_: True, forbidden)) is not None:
