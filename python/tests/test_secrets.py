@@ -2,12 +2,14 @@
 
 import os
 import re
+import socket
 import ssl
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 import pytest
 from harness.certificates import Authority
-from peers import Caller, caller_fixture  # noqa: F401
+from peers import OK, Caller, Peer, caller_fixture  # noqa: F401
 
 import tenure
 from tenure import _settings
@@ -184,3 +186,34 @@ def test_key_follows_no_redirect_and_no_proxy_of_other_programs(
         caller.post()
     assert b"Bearer local" in server.heads[0]
     assert not other.connections
+
+
+def accept_only_new_key(peer: Peer, connection: socket.socket) -> None:
+    body = b'{"type":"urn:tenure:unauthenticated","code":"unauthenticated","title":"no"}'
+    rejection = b"HTTP/1.1 401 No\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+    while head := peer.read(connection):
+        connection.sendall(OK if b"Bearer new" in head else rejection)
+
+
+@pytest.mark.parametrize("is_in_file", [False, True])
+def test_running_client_ignores_the_key_for_another_server(
+    file: Path, cleanup: ExitStack, monkeypatch: pytest.MonkeyPatch, is_in_file: bool
+) -> None:
+    def log_in(url: str, key: str) -> None:
+        file.write_text(f'url = "{url}"\napi_key = "{key}"\nheaders.X-Secret = "{key}"')
+
+    first, second = (cleanup.enter_context(closing(Peer(accept_only_new_key))) for _ in range(2))
+    log_in(first.url, "old")
+    locks = cleanup.enter_context(tenure.Tenure(retry=0))
+    with pytest.raises(tenure.RequestError):
+        locks.call("GET", "/v1/status")
+    if is_in_file:
+        log_in(second.url, "new-of-second")
+    else:
+        monkeypatch.setenv("TENURE_URL", second.url)
+        monkeypatch.setenv("TENURE_API_KEY", "new-of-second")
+    with pytest.raises(tenure.TenureError):
+        locks.call("GET", "/v1/status")
+    assert b"of-second" not in b"".join(first.heads)
+    log_in(first.url, "new")
+    locks.call("GET", "/v1/status")

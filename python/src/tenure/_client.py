@@ -96,9 +96,11 @@ class ProcessState:
     """The part of a client that belongs to one process. Creating it reads the settings and starts nothing."""
 
     def __init__(self, options: Options, programs: dict[str, Program]) -> None:
-        find: Callable[[], Settings] = partial(_settings.find, options.given)
-        settings = find()
+        environment = dict(os.environ)
+        settings = _settings.find(options.given, environment)
         url = settings.url or _settings.DEFAULT_URL
+        # The servers stay the same, so a later look must not find the key that files or variables have for others.
+        find: Callable[[], Settings] = partial(_settings.find, replace(options.given, url=url), environment)
         self.target = target = _url.parse(url)
         servers, self.program = target.servers, None
         if target.database:

@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from tenure._clock import now
-from tenure._settings import DEFAULT_URL, Settings, unreadable
+from tenure._settings import Settings, unreadable
 from tenure._signals import raise_if_from_handler
 from tenure._url import Proxy, parse_proxy
 from tenure.errors import SettingsError
@@ -99,8 +99,6 @@ class CredentialSource:
 
 def _missing(old: Settings, new: Settings) -> str | None:
     """A setting that has disappeared. A `client.toml` that is missing or empty for a moment is no error in itself."""
-    if new.url == DEFAULT_URL != old.url:
-        return "url"
     names = ("api_key", "ca", "cert", "key", "proxy", "headers")
     return next((name for name in names if getattr(old, name) and not getattr(new, name)), None)
 
