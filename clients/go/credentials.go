@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -31,7 +30,7 @@ type identity struct {
 	certificate tls.Certificate
 }
 
-func readCredentials(s *settings, addresses []*url.URL) (*credentials, error) {
+func readCredentials(s *settings) (*credentials, error) {
 	c, first := &credentials{ownTLS: s.tls}, &identity{key: s.key}
 	c.current.Store(first)
 	var err error
@@ -43,7 +42,7 @@ func readCredentials(s *settings, addresses []*url.URL) (*credentials, error) {
 		if first.key, err = readKey(c.keyFile); err != nil {
 			return nil, fmt.Errorf("TENURE_API_KEY_FILE or WithAPIKeyFile must be a file with a key: %w", err)
 		}
-	case s.key == "" && !slices.ContainsFunc(addresses, isRemote): // The key of a local server goes to no other.
+	case s.key == "" && !slices.ContainsFunc(s.addresses, s.mayLeaveMachine):
 		c.keyFile = filepath.Join(cmp.Or(pathVariable("TENURE_DATA"), "tenure-data"), "api-key")
 		first.key, _ = readKey(c.keyFile) // Without a key, the server reports the error.
 	}

@@ -37,7 +37,7 @@ func WithURLs(urls ...string) Option { return WithURL(strings.Join(urls, ",")) }
 func WithURL(urls string) Option { return func(s *settings) { s.urls = strings.TrimSpace(urls) } }
 
 // WithAPIKey sets the API key. The default is TENURE_API_KEY, or the file TENURE_API_KEY_FILE. For servers on this
-// machine, it is otherwise the file api-key in TENURE_DATA or ./tenure-data.
+// machine without a proxy, it is otherwise the file api-key in TENURE_DATA or ./tenure-data.
 func WithAPIKey(key string) Option { return func(s *settings) { s.key = strings.TrimSpace(key) } }
 
 // WithAPIKeyFile sets a file with the API key in its first line. It is read again when a server refuses the key.
@@ -94,6 +94,7 @@ type settings struct {
 	headerFunc            func(context.Context) (http.Header, error)
 	tls                   *tls.Config
 	wrap                  func(*http.Transport) http.RoundTripper
+	proxy                 func(*http.Request) (*url.URL, error)
 	ttl                   time.Duration
 	grace, connectTimeout *time.Duration
 	logger                *slog.Logger
@@ -118,6 +119,9 @@ func readSettings(options []Option) (*settings, error) {
 	var err error
 	if s.addresses, s.prefix, err = parseURLs(s.urls); err != nil {
 		return nil, fmt.Errorf("TENURE_URL or WithURL: %w", err)
+	}
+	if s.proxy, err = parseProxy(variable("TENURE_PROXY")); err != nil {
+		return nil, err
 	}
 	if s.grace == nil {
 		grace := min(s.ttl/4, defaultGraceMax)
@@ -197,6 +201,14 @@ func defaultNote() string {
 
 func cleanText(text string) string {
 	return control.ReplaceAllString(strings.ToValidUTF8(text, "?"), "?")
+}
+
+func (s *settings) mayLeaveMachine(address *url.URL) bool {
+	if isRemote(address) {
+		return true
+	}
+	proxy, err := s.proxy(&http.Request{URL: address})
+	return proxy != nil || err != nil
 }
 
 func isRemote(address *url.URL) bool {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"os/exec"
 	"os/user"
 	"path/filepath"
 	"strings"
@@ -31,6 +32,47 @@ func TestKeyComesFromOptionThenVariableThenFileThenLocalData(t *testing.T) {
 	expect(t, keyOf(), "file")
 	t.Setenv("TENURE_API_KEY", " variable\n")
 	expect(t, keyOf(), "variable")
+	expect(t, keyOf(WithAPIKey("option")), "option")
+}
+
+func TestLocalKeyIsOnlyForTheHostThatIsReallyUsed(t *testing.T) {
+	t.Setenv("TENURE_API_KEY", "")
+	t.Setenv("TENURE_DATA", filepath.Dir(writeFile(t, "data")))
+	for text, want := range map[string]string{
+		"http://127.0.0.1#@other.invalid":   "127.0.0.1 data",
+		"http://localhost/@other.invalid":   "localhost data",
+		"HTTP://127.0.0.2:1":                "127.0.0.2 data",
+		"http://other.invalid#@localhost":   "other.invalid ",
+		"http://localhost.other.invalid":    "localhost.other.invalid ",
+		"http://localhost:1@other.invalid/": "refused",
+		`http://localhost\@other.invalid`:   "refused",
+		`http://localhost\.other.invalid`:   "refused",
+	} {
+		got := "refused"
+		if c, err := New(WithURL(text)); err == nil {
+			got = must(call{}.newRequest(background, c.transport.addresses[0])).URL.Hostname() + " " + keyOf(WithURL(text))
+		}
+		expect(t, got, want)
+	}
+}
+
+func TestLocalKeyPassesNoProxy(t *testing.T) {
+	const proxy = "http://127.0.0.1:1"
+	if os.Getenv("HTTP_PROXY") != proxy { // net/http reads the variable only once in a process.
+		command := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+		command.Env = []string{"TENURE_BIN=" + program, "HTTP_PROXY=" + proxy}
+		if output, err := command.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, output)
+		}
+		return
+	}
+	t.Setenv("TENURE_API_KEY", "")
+	t.Setenv("TENURE_DATA", filepath.Dir(writeFile(t, "data")))
+	expect(t, keyOf(WithURL("http://localhost:1")), "data")
+	// net/http exempts only the name in lower case.
+	expect(t, keyOf(WithURL("http://localhost:1,http://LOCALHOST:1")), "")
+	t.Setenv("TENURE_PROXY", proxy)
+	expect(t, keyOf(WithURL("http://localhost:1")), "")
 	expect(t, keyOf(WithAPIKey("option")), "option")
 }
 

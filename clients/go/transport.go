@@ -76,16 +76,13 @@ type transport struct {
 
 func newTransport(s *settings, log *logger, hasGrants func() bool) (*transport, error) {
 	var err error
-	t := &transport{addresses: s.addresses, wrap: s.wrap, log: log, hasGrants: hasGrants}
+	t := &transport{addresses: s.addresses, proxy: s.proxy, wrap: s.wrap, log: log, hasGrants: hasGrants}
 	t.slots = make(semaphore, shortCallsMax)
 	t.newWorkSlots = nestedSemaphore{part: make(semaphore, newWorkCallsMax), whole: t.slots}
-	if t.credentials, err = readCredentials(s, s.addresses); err != nil {
+	if t.credentials, err = readCredentials(s); err != nil {
 		return nil, err
 	}
 	if t.headers, err = newHeaders(s, log); err != nil {
-		return nil, err
-	}
-	if t.proxy, err = parseProxy(variable("TENURE_PROXY")); err != nil {
 		return nil, err
 	}
 	t.route.Store(t.newRoute(0))

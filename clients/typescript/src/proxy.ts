@@ -9,9 +9,8 @@ const TUNNEL_MAX_MS = 5000;
 
 /** The forward proxy for a server. As in Node itself, the usual variables count only with `NODE_USE_ENV_PROXY=1`. */
 export function chooseProxy(url: URL, given: string | undefined, environment: NodeJS.ProcessEnv): string | undefined {
-  const variable = (name: string) => environment[name] || environment[name.toUpperCase()];
-  const usesVariables = environment.NODE_USE_ENV_PROXY === "1" && !isExempt(url, variable("no_proxy") ?? "");
-  const proxy = given ?? (usesVariables ? variable(url.protocol.replace(":", "_proxy")) : undefined);
+  const usesVariables = environment.NODE_USE_ENV_PROXY === "1" && !isExempt(url, variable(environment, "no") ?? "");
+  const proxy = given ?? (usesVariables ? variable(environment, url.protocol.slice(0, -1)) : undefined);
   if (!proxy) return undefined;
   demand(
     URL.canParse(proxy) && /^http:/i.test(proxy),
@@ -19,6 +18,15 @@ export function chooseProxy(url: URL, given: string | undefined, environment: No
   );
   demand(!process.versions.bun, "proxy (TENURE_PROXY) is not supported in Bun: unset it, or use Node");
   return proxy;
+}
+
+/** Bun follows the usual variables by itself, also for loopback, and has its own rules for `NO_PROXY`. */
+export function mayBunUseProxy(url: URL, environment: NodeJS.ProcessEnv): boolean {
+  return Boolean(process.versions.bun && variable(environment, url.protocol.slice(0, -1)));
+}
+
+function variable(environment: NodeJS.ProcessEnv, prefix: string): string | undefined {
+  return environment[`${prefix}_proxy`] || environment[`${prefix.toUpperCase()}_PROXY`];
 }
 
 function isExempt({ host, hostname }: URL, list: string): boolean {

@@ -7,7 +7,7 @@ import { demand, demandLockDelay, demandValue, isAtLeast, isText, NAME_BYTES_MAX
 import { readKey, readTls, type Secrets } from "./credentials.js";
 import { checkHeaders, type HeaderFunction, type HeaderValues, parseHeaders } from "./headers.js";
 import { Prefix } from "./prefix.js";
-import { chooseProxy } from "./proxy.js";
+import { chooseProxy, mayBunUseProxy } from "./proxy.js";
 
 /** Options override the variables of the environment. Durations are milliseconds. */
 export interface ClientOptions {
@@ -16,7 +16,7 @@ export interface ClientOptions {
    * `TENURE_URL`, or `http://127.0.0.1:7420`.
    */
   url?: string;
-  /** Default: `TENURE_API_KEY`, `TENURE_API_KEY_FILE`, or the key of a server on this machine. */
+  /** Default: `TENURE_API_KEY`, `TENURE_API_KEY_FILE`, or, without a proxy or `agent`, the key of a local server. */
   apiKey?: string;
   /** Options of `tls.connect`. `ca`, `cert` and `key` replace `TENURE_CA`, `TENURE_CERT` and `TENURE_KEY`. */
   tls?: ConnectionOptions;
@@ -104,9 +104,12 @@ export function readSettings(options: ClientOptions, environment: NodeJS.Process
   const { urls, prefix } = parseUrls(`${options.url || (variable("URL") ?? "http://127.0.0.1:7420")}`);
   const proxy = options.proxy ?? variable("PROXY");
   const headers = options.headers ?? parseHeaders(variable("HEADERS") ?? "");
+  const addresses = urls.map((url) => ({ url: url.href, proxy: chooseProxy(url, proxy, environment) }));
+  const mayUseProxy =
+    agent || addresses.some(({ proxy }) => proxy) || urls.some((url) => mayBunUseProxy(url, environment));
   const access = {
-    addresses: urls.map((url) => ({ url: url.href, proxy: chooseProxy(url, proxy, environment) })),
-    secrets: readSecrets(options, variable, urls),
+    addresses,
+    secrets: readSecrets(options, variable, urls, !mayUseProxy && urls.every(isLoopback)),
     headers: typeof headers === "function" ? headers : checkHeaders(headers),
     agent,
   };
@@ -188,14 +191,17 @@ function parseMs(text: string): number {
   return parts.reduce((sum, [, number, unit]) => sum + Number(number) * Number(UNIT_MS[unit || "s"]), 0);
 }
 
-function readSecrets(options: ClientOptions, variable: Variables, urls: URL[]): Secrets {
+function isLoopback({ hostname }: URL): boolean {
+  return /^(localhost|127(\.\d+){3}|\[::1\])$/.test(hostname);
+}
+
+function readSecrets(options: ClientOptions, variable: Variables, urls: URL[], staysOnMachine: boolean): Secrets {
   const path = (name: string) => variable(name)?.replace(/^~(?=\/|$)/, () => homeDirectory() ?? "~");
-  const isLoopback = urls.every((url) => /^(localhost|127(\.\d+){3}|\[::1\])$/.test(url.hostname));
   const localFile = `${path("DATA") ?? "tenure-data"}/api-key`;
   const givenKey = options.apiKey ? `${options.apiKey}`.trim() : variable("API_KEY");
   demand(/^[ -~]*$/.test(givenKey ?? ""), "apiKey (TENURE_API_KEY) must be printable ASCII");
   // Without the comment in the call, `next build` takes the key for an asset, and copies it into the deployment.
-  const defaultFile = isLoopback && existsSync(/* turbopackIgnore: true */ localFile) ? localFile : undefined;
+  const defaultFile = staysOnMachine && existsSync(/* turbopackIgnore: true */ localFile) ? localFile : undefined;
   const keyFile = givenKey ? undefined : (path("API_KEY_FILE") ?? defaultFile);
   const key = keyFile ? readKey(keyFile) : givenKey;
   if (urls.every((url) => url.protocol === "http:")) return { key, keyFile, tls: {}, tlsFiles: {} };

@@ -81,6 +81,58 @@ test("key comes from the option, the variable, the file, or a local server", () 
   }
 });
 
+test("local key is only for the host that is really used", () => {
+  writeFileSync(file("api-key"), "local");
+  const cases = {
+    "http://127.0.0.1#@a.invalid": ["127.0.0.1", "local"],
+    "http://localhost\\@a.invalid": ["localhost", "local"],
+    "HTTP://LOCALHOST": ["localhost", "local"],
+    "http://a.invalid#@localhost": ["a.invalid", undefined],
+    "http://a.invalid\\@localhost": ["a.invalid", undefined],
+  };
+  for (const [url, expected] of Object.entries(cases)) {
+    const { addresses, secrets } = readSettings({ url }, { TENURE_DATA: directory }).access;
+    assert.deepEqual([new URL(String(addresses[0]?.url)).hostname, secrets.key], expected);
+  }
+  assert.throws(() => readSettings({ url: "http://localhost:1@a.invalid/" }, {}), /password/);
+});
+
+test("local key passes no proxy", () => {
+  writeFileSync(file("api-key"), "local");
+  const proxy = "http://proxy.invalid";
+  const usual = { HTTP_PROXY: proxy, NODE_USE_ENV_PROXY: "1" };
+  const cases: [ClientOptions, NodeJS.ProcessEnv, string?][] = [
+    [{ proxy }, {}],
+    [{ agent: new http.Agent() }, {}],
+    [{}, { TENURE_PROXY: proxy }],
+    [{}, usual],
+    [{ url: "http://127.0.0.1,http://localhost" }, { ...usual, NO_PROXY: "127.0.0.1" }],
+    [{}, { ...usual, NO_PROXY: "127.0.0.1" }, "local"],
+    [{}, { HTTP_PROXY: proxy }, "local"],
+    [{ proxy }, { TENURE_API_KEY_FILE: file("api-key") }, "local"],
+  ];
+  for (const [options, variables, key] of cases) {
+    assert.equal(keyOf(options, { TENURE_DATA: directory, ...variables }), key, inspect([options, variables]));
+  }
+});
+
+test("local key passes no proxy that Bun uses by itself", async () => {
+  writeFileSync(file("api-key"), "local");
+  const keys: unknown[] = [];
+  const listener = http.createServer((request, response) => {
+    keys.push(request.headers.authorization);
+    response.writeHead(401).end('{"type":"urn:tenure:unauthenticated","code":"unauthenticated"}');
+  });
+  const url = await listen(listener.unref());
+  const library = fileURLToPath(new URL("../package/index.js", import.meta.url));
+  const script = `new (require(${JSON.stringify(library)}).Tenure)().leader("a").catch(() => process.exit());`;
+  for (const variables of [{}, { HTTP_PROXY: url }]) {
+    const env = { TENURE_URL: url, TENURE_DATA: directory, DO_NOT_TRACK: "1", ...variables };
+    await run(BUN, ["--no-install", "--eval", script], { env });
+  }
+  assert.deepEqual(keys, ["Bearer local", undefined]);
+});
+
 test("home comes from the variable, then from the user database, or there is none", (t) => {
   const original = process.env.HOME;
   const userInfo = t.mock.method(os, "userInfo", () => ({ homedir: directory }));
