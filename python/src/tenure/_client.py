@@ -99,8 +99,7 @@ class ProcessState:
         environment = dict(os.environ)
         settings = _settings.find(options.given, environment)
         url = settings.url or _settings.DEFAULT_URL
-        # The servers stay the same, so a later look must not find the key that files or variables have for others.
-        find: Callable[[], Settings] = partial(_settings.find, replace(options.given, url=url), environment)
+        find: Callable[[], Settings] = partial(_settings.find_again, replace(options.given, url=url), environment)
         self.target = target = _url.parse(url)
         servers, self.program = target.servers, None
         if target.database:

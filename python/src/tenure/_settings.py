@@ -141,6 +141,12 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
     return replace(found, forbidden=tuple(forbidden))
 
 
+def find_again(given: Settings, first_environment: Mapping[str, str]) -> Settings:
+    """For a running client, which keeps the URL in `given`. Variables beside a new `TENURE_URL` are not for it."""
+    is_same_url = os.environ.get("TENURE_URL") == first_environment.get("TENURE_URL")
+    return find(given, os.environ if is_same_url else first_environment)
+
+
 def this_process() -> str:
     """For messages about permissions. A worker that has dropped root runs as another user than its operator expects."""
     return f"this process (user ID {os.geteuid()})" if hasattr(os, "geteuid") else "this process"
