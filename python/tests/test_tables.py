@@ -103,7 +103,7 @@ def test_operation_is_committed(locks: tenure.Tenure) -> None:
     assert networks.get("n1") is None
 
 
-def test_failed_operation_leaves_its_reason(locks: tenure.Tenure) -> None:
+def test_failed_operation_leaves_only_the_type_of_its_error(locks: tenure.Tenure) -> None:
     networks = locks.resources("network")
 
     def build() -> None:
@@ -114,8 +114,10 @@ def test_failed_operation_leaves_its_reason(locks: tenure.Tenure) -> None:
         build()
     network = networks.get("n1")
     assert network
-    assert (network.status, network.reason) == ("ERROR", "no more VLANs")
+    assert (network.status, network.reason) == ("ERROR", "OSError")
     assert [one.id for one in networks.list(status="ERROR")] == ["n1"]
+    networks.update("n1", "red").fail("on purpose")
+    assert [one.reason for one in networks.list()] == ["on purpose"]
 
 
 def test_operation_of_a_dead_program_is_claimed(run: Callable[..., Script], locks: tenure.Tenure) -> None:

@@ -61,4 +61,4 @@ __all__ = [
     "current_grant",
     "scheduled_at",
 ]
-__version__ = "0.7.0"
+__version__ = "0.8.0"

@@ -198,17 +198,12 @@ async def settle(begun: Begun, how: Literal["commit", "fail"], fields: Mapping[s
     return int(answer.json()["revision"])
 
 
-def reason(error: BaseException) -> str:
-    """An exception as the reason of an error, which has one line."""
-    text = str(error) or type(error).__name__
-    return "".join(letter if letter.isprintable() else " " for letter in text)[:REASON_MAX]
-
-
 async def finish(begun: Begun, error: BaseException | None) -> None:
     """Ends an operation as the end of `with` does, unless the caller has. If that fails, a thread tries on."""
     entry = begun.entry
     how: Literal["commit", "fail"] = "commit" if error is None else "fail"
-    fields = {} if error is None else {"reason": reason(error)}
+    # The text of an exception can hold secrets, and each key that may read the resource sees the reason.
+    fields = {} if error is None else {"reason": type(error).__name__[:REASON_MAX]}
     try:
         if entry.is_open():
             await settle(begun, how, fields)

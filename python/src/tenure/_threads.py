@@ -294,7 +294,7 @@ class Table:
 
 
 class Operation(_base.OperationBase):
-    """An operation on a resource. The end of `with` commits it; an exception ends it as failed, with its text."""
+    """An operation on a resource. The end of `with` commits it; an exception ends it as failed, with its type."""
 
     def __enter__(self) -> Self:
         _base.begin_block(self._begun.entry, _with.begin(self))

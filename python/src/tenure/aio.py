@@ -310,7 +310,7 @@ class Election:
 
 
 class Operation(_base.OperationBase):
-    """An operation on a resource. The end of `async with` commits it; an exception ends it as failed, with its text."""
+    """An operation on a resource. The end of `async with` commits it; an exception ends it as failed, with its type."""
 
     async def __aenter__(self) -> Self:
         _base.begin_block(self._begun.entry, _with.begin(self))
