@@ -60,7 +60,8 @@ func WithHeaderFunc(header func(context.Context) (http.Header, error)) Option {
 	return func(s *settings) { s.headerFunc = header }
 }
 
-// WithTLS sets the configuration for https, instead of TENURE_CA, TENURE_CERT and TENURE_KEY.
+// WithTLS sets the configuration for https, instead of TENURE_CA, TENURE_CERT and TENURE_KEY. With RootCAs or
+// TENURE_CA, [New] refuses http, except on loopback.
 func WithTLS(config *tls.Config) Option { return func(s *settings) { s.tls = config.Clone() } }
 
 // WithTransport sets a function that changes, wraps or replaces each transport of the client. Acquires and releases
@@ -120,6 +121,9 @@ func readSettings(options []Option) (*settings, error) {
 	if s.addresses, s.prefix, err = parseURLs(s.urls); err != nil {
 		return nil, fmt.Errorf("TENURE_URL or WithURL: %w", err)
 	}
+	if err := s.checkEncryption(); err != nil {
+		return nil, err
+	}
 	if s.proxy, err = parseProxy(variable("TENURE_PROXY")); err != nil {
 		return nil, err
 	}
@@ -145,6 +149,19 @@ func readSettings(options []Option) (*settings, error) {
 		return nil, fmt.Errorf("WithGrace must be from 0 to %v (half of WithSessionTTL), but is %v", s.ttl/2, *s.grace)
 	}
 	return s, nil
+}
+
+// checkEncryption keeps a mistyped scheme from sending the key in plain text.
+func (s *settings) checkEncryption() error {
+	hasAuthority := variable("TENURE_CA") != "" || s.tls != nil && s.tls.RootCAs != nil
+	for _, address := range s.addresses {
+		if hasAuthority && address.Scheme == "http" && isRemote(address) {
+			return fmt.Errorf("http://%s is not encrypted, although a certificate authority is configured for it "+
+				"(check TENURE_CA, or ca in client.toml): use https://",
+				net.JoinHostPort(address.Hostname(), cmp.Or(address.Port(), "80")))
+		}
+	}
+	return nil
 }
 
 func parseURLs(urls string) (addresses []*url.URL, prefix namePrefix, err error) {

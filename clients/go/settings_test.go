@@ -1,6 +1,8 @@
 package tenure
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io/fs"
 	"os"
@@ -74,6 +76,22 @@ func TestLocalKeyPassesNoProxy(t *testing.T) {
 	t.Setenv("TENURE_PROXY", proxy)
 	expect(t, keyOf(WithURL("http://localhost:1")), "")
 	expect(t, keyOf(WithAPIKey("option")), "option")
+}
+
+func TestAuthorityForbidsPlainHTTPExceptOnLoopback(t *testing.T) {
+	check := func(options ...Option) {
+		t.Helper()
+		errorAt := func(urls string) error { return errorOf(New(append(options, WithURL(urls))...)) }
+		expectText(t, errorAt("https://a.invalid,HTTP://b.invalid:7420/secret"), "http://b.invalid:7420 is not encrypted")
+		expectText(t, errorAt("http://[2001:db8::1]"), "http://[2001:db8::1]:80 is not encrypted")
+		expect(t, errorAt("https://a.invalid,http://LOCALHOST,http://127.0.0.2,http://[::1]"), nil)
+	}
+	expect(t, errorOf(New(WithURL("http://a.invalid"), WithTLS(&tls.Config{}))), nil)
+	check(WithTLS(&tls.Config{RootCAs: x509.NewCertPool()}))
+	ca, _ := writeCertificate(t)
+	t.Setenv("TENURE_CA", ca)
+	check()
+	check(WithTLS(&tls.Config{}))
 }
 
 func TestHomeComesFromVariableThenUserDatabase(t *testing.T) {

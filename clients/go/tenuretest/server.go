@@ -58,7 +58,7 @@ func NewServer(test testing.TB) *Server {
 func (s *Server) Client(options ...tenure.Option) *tenure.Client {
 	s.test.Helper()
 	client, err := tenure.New(append(slices.Clip(options),
-		tenure.WithURLs("http://tenuretest.invalid"),
+		tenure.WithURLs("https://tenuretest.invalid"),
 		tenure.WithAPIKey(operator),
 		tenure.WithTransport(func(*http.Transport) http.RoundTripper { return transport{s} }),
 	)...)

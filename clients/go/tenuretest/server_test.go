@@ -2,6 +2,8 @@ package tenuretest_test
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"strings"
 	"testing"
@@ -28,6 +30,11 @@ func expectError(t *testing.T, got, want error) {
 }
 
 func doNothing(context.Context, *tenure.Grant) error { return nil }
+
+func TestClientCanHaveAnAuthority(t *testing.T) {
+	c := tenuretest.NewServer(t).Client(tenure.WithTLS(&tls.Config{RootCAs: x509.NewCertPool()}))
+	expectError(t, c.Do(background, "a", doNothing), nil)
+}
 
 func TestBreakEndsTheGrantAndServesTheWaiter(t *testing.T) {
 	server := tenuretest.NewServer(t)

@@ -18,7 +18,10 @@ export interface ClientOptions {
   url?: string;
   /** Default: `TENURE_API_KEY`, `TENURE_API_KEY_FILE`, or, without a proxy or `agent`, the key of a local server. */
   apiKey?: string;
-  /** Options of `tls.connect`. `ca`, `cert` and `key` replace `TENURE_CA`, `TENURE_CERT` and `TENURE_KEY`. */
+  /**
+   * Options of `tls.connect`. `ca`, `cert` and `key` replace `TENURE_CA`, `TENURE_CERT` and `TENURE_KEY`. With a CA, the
+   * client refuses `http:`, except on loopback.
+   */
   tls?: ConnectionOptions;
   /**
    * Extra headers of each request. A function is called for each request. Its last result is used if it fails or takes
@@ -102,6 +105,7 @@ export function readSettings(options: ClientOptions, environment: NodeJS.Process
   );
 
   const { urls, prefix } = parseUrls(`${options.url || (variable("URL") ?? "http://127.0.0.1:7420")}`);
+  if (tls.ca || variable("CA")) urls.forEach(demandEncryption);
   const proxy = options.proxy ?? variable("PROXY");
   const headers = options.headers ?? parseHeaders(variable("HEADERS") ?? "");
   const addresses = urls.map((url) => ({ url: url.href, proxy: chooseProxy(url, proxy, environment) }));
@@ -189,6 +193,14 @@ function parseMs(text: string): number {
   const parts = [...text.matchAll(/(\d*\.?\d+) *([a-z]+|$) */gy)];
   if (parts.map(([part]) => part).join("") !== text) return NaN;
   return parts.reduce((sum, [, number, unit]) => sum + Number(number) * Number(UNIT_MS[unit || "s"]), 0);
+}
+
+/** Keeps a mistyped scheme from sending the key in plain text. */
+function demandEncryption(url: URL): void {
+  demand(
+    url.protocol === "https:" || isLoopback(url),
+    `http://${url.hostname}:${url.port || 80} is not encrypted, although a certificate authority is configured for it (check TENURE_CA, or ca in client.toml): use https://`,
+  );
 }
 
 function isLoopback({ hostname }: URL): boolean {

@@ -133,6 +133,20 @@ test("local key passes no proxy that Bun uses by itself", async () => {
   assert.deepEqual(keys, ["Bearer local", undefined]);
 });
 
+test("authority forbids plain HTTP, except on loopback", async () => {
+  await createCertificate("ca");
+  const cases: [ClientOptions, NodeJS.ProcessEnv][] = [
+    [{ tls: { ca: readFileSync(file("ca")) } }, {}],
+    [{}, { TENURE_CA: file("ca") }],
+  ];
+  for (const [options, variables] of cases) {
+    const read = (url: string) => () => readSettings({ ...options, url }, variables);
+    assert.throws(read("https://a.invalid,HTTP://b.invalid:7420/secret"), / http:..b.invalid:7420 is not encrypted/);
+    assert.throws(read("http://a.invalid"), /^TypeError: http:..a.invalid:80 is not encrypted/);
+    assert.doesNotThrow(read("https://a.invalid,http://LOCALHOST,http://127.0.0.2,http://[::1]"));
+  }
+});
+
 test("home comes from the variable, then from the user database, or there is none", (t) => {
   const original = process.env.HOME;
   const userInfo = t.mock.method(os, "userInfo", () => ({ homedir: directory }));
