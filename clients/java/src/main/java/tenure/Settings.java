@@ -32,6 +32,9 @@ final class Settings {
         List<Address> addresses =
                 urls().map(url -> Address.parse(url.split("\\?", 2)[0])).toList();
         require(!addresses.isEmpty(), "url (TENURE_URL) has no address; give one such as https://host:7420");
+        if (!get("TENURE_CA", "").isEmpty()) {
+            addresses.forEach(Settings::requireEncryption);
+        }
         return addresses;
     }
 
@@ -130,6 +133,14 @@ final class Settings {
     private String get(String variable, String otherwise) {
         String value = variables.getOrDefault(variable, "").strip();
         return value.isEmpty() ? otherwise : value;
+    }
+
+    private static void requireEncryption(Address address) {
+        String host = address.host().contains(":") ? "[" + address.host() + "]" : address.host();
+        require(
+                address.isTls() || address.isLoopback(),
+                "http://" + host + ":" + address.port() + " is not encrypted, although a certificate authority is"
+                        + " configured for it (check TENURE_CA, or ca in client.toml): use https://");
     }
 
     private static Map.Entry<String, String> header(String line) {

@@ -341,7 +341,7 @@ public final class Tenure implements AutoCloseable {
             return apiKey("").set("TENURE_API_KEY_FILE", apiKeyFile, "apiKeyFile");
         }
 
-        /** Sets the PEM file with the trusted certificates: {@code TENURE_CA}. */
+        /** Sets the PEM file with the trusted certificates: {@code TENURE_CA}. Only loopback may then use plain HTTP. */
         public Builder ca(Path ca) {
             return set("TENURE_CA", ca, "ca");
         }

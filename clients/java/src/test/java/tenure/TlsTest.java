@@ -15,6 +15,7 @@ import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.List;
+import java.util.Map;
 import javax.net.ssl.HttpsURLConnection;
 import javax.net.ssl.SSLHandshakeException;
 import org.junit.jupiter.api.Test;
@@ -30,6 +31,20 @@ final class TlsTest extends Fixture {
         own(builder(url).ca(file("server.crt")).build()).acquire("a").close();
         assertRefused(builder(url), "certification path");
         assertRefused(builder("https://localhost:" + secure.port).ca(file("server.crt")), "localhost");
+    }
+
+    @Test
+    void caForbidsPlainHttpExceptOnLoopback() throws Exception {
+        var ofVariable = new Tenure.Builder(Map.of("TENURE_CA", "ca.crt", "TENURE_URL", "https://a,HTTP://B/path"));
+        assertEquals(
+                "http://b:80 is not encrypted, although a certificate authority is configured for it"
+                        + " (check TENURE_CA, or ca in client.toml): use https://",
+                assertThrows(IllegalArgumentException.class, ofVariable::build).getMessage());
+        Tenure.Builder ofCaller = builder("http://[::2]:7420").ca(file("ca.crt"));
+        assertTrue(assertThrows(IllegalArgumentException.class, ofCaller::build)
+                .getMessage()
+                .startsWith("http://[::2]:7420 is not encrypted"));
+        own(ofCaller.url(server.url).build()).acquire("a").close();
     }
 
     @Test
