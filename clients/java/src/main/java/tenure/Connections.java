@@ -2,6 +2,7 @@ package tenure;
 
 import java.io.IOException;
 import java.net.InetAddress;
+import java.net.ProxySelector;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
 import java.net.http.HttpResponse;
@@ -17,6 +18,7 @@ final class Connections {
     record Reply(int statusCode, String body, Optional<String> location) {}
 
     private final HttpClient http;
+    private final ProxySelector proxies;
     private final Map<InetAddress, PinnedHttps> pinned = new ConcurrentHashMap<>();
     private final Optional<Thread> selector;
     private final AtomicInteger users = new AtomicInteger(1);
@@ -24,7 +26,13 @@ final class Connections {
     /** Call it on the thread that has built the client. */
     Connections(HttpClient http) {
         this.http = http;
+        proxies = http.proxy().orElseGet(ProxySelector::getDefault);
         selector = findSelector(http);
+    }
+
+    /** That of the client's builder, or else the JVM's default at the time of the build, which can be null. */
+    ProxySelector proxies() {
+        return proxies;
     }
 
     /** Blocks, because {@code sendAsync} completes on the common pool, which the application can occupy. */

@@ -20,8 +20,8 @@ import java.util.concurrent.TimeUnit;
  * servers must accept a request with an absolute URL. HTTPS needs {@link PinnedHttps}.
  */
 final class Hosts extends ProxySelector {
+    static final List<Proxy> DIRECT = List.of(Proxy.NO_PROXY);
     private static final long LOOKUP_NANOS_MAX = TimeUnit.MILLISECONDS.toNanos(500);
-    private static final List<Proxy> DIRECT = List.of(Proxy.NO_PROXY);
 
     private final Map<String, List<InetAddress>> known = new ConcurrentHashMap<>();
     private final Map<String, Long> lookupStartNanos = new ConcurrentHashMap<>();

@@ -66,6 +66,11 @@ final class Settings {
         return !get("TENURE_API_KEY", "").isEmpty();
     }
 
+    /** Whether a key can come only from the data directory of a server on this machine. */
+    boolean isKeyLocal() {
+        return !hasFixedKey() && get("TENURE_API_KEY_FILE", "").isEmpty();
+    }
+
     Optional<InetSocketAddress> proxy() {
         String url = get("TENURE_PROXY", "");
         if (url.isEmpty()) {

@@ -3,6 +3,7 @@ package tenure;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ProxySelector;
+import java.net.URI;
 import java.net.UnknownHostException;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -29,6 +30,7 @@ final class Transport implements Channel {
     private final Hosts hosts = new Hosts();
     private final HttpClient.Builder builder;
     private final boolean choosesIps;
+    private final boolean isKeyLocal;
 
     private volatile Connections current;
     /** The latest number of moves after which a server has responded. Each move begins with new connections. */
@@ -44,6 +46,7 @@ final class Transport implements Channel {
         namespace = settings.namespace();
         headers = settings.headers();
         credentials = new Credentials(settings, tls);
+        isKeyLocal = settings.isKeyLocal();
         choosesIps = custom == null && settings.proxy().isEmpty();
         builder = custom != null
                 ? custom
@@ -123,7 +126,7 @@ final class Transport implements Channel {
         Connections connections = enter(moves);
         try {
             Address address = Address.after(moves, addresses);
-            HttpRequest http = toHttp(address, request);
+            HttpRequest http = toHttp(address, request, connections);
             Optional<InetAddress> ip = choosesIps && address.isTls() ? hosts.otherIp(http.uri()) : Optional.empty();
             return ip.isEmpty()
                     ? connections.send(http)
@@ -133,13 +136,15 @@ final class Transport implements Channel {
         }
     }
 
-    private HttpRequest toHttp(Address address, Request request) throws UnknownHostException {
-        var http = HttpRequest.newBuilder(hosts.uri(address, request.path())).header("Accept", "text/plain");
+    private HttpRequest toHttp(Address address, Request request, Connections connections) throws UnknownHostException {
+        URI uri = hosts.uri(address, request.path());
+        var http = HttpRequest.newBuilder(uri).header("Accept", "text/plain");
         headers.forEach(header -> http.header(header.getKey(), header.getValue()));
         if (headers.stream().noneMatch(header -> header.getKey().equalsIgnoreCase("User-Agent"))) {
             http.header("User-Agent", USER_AGENT);
         }
-        if (!credentials.key().isEmpty()) {
+        // A proxy can be on another machine. Each request is checked, because the JVM's proxy can change.
+        if (!credentials.key().isEmpty() && (!isKeyLocal || isDirect(uri, connections))) {
             http.header("Authorization", "Bearer " + credentials.key());
         }
         if (request.isIndependent()) {
@@ -154,6 +159,11 @@ final class Transport implements Channel {
             http.version(HttpClient.Version.HTTP_1_1);
         }
         return http.build();
+    }
+
+    private boolean isDirect(URI uri, Connections connections) {
+        ProxySelector proxies = choosesIps ? ProxySelector.getDefault() : connections.proxies();
+        return proxies == null || proxies.select(uri).equals(Hosts.DIRECT);
     }
 
     private synchronized Connections enter(long moves) {

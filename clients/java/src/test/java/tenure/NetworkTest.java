@@ -2,6 +2,8 @@ package tenure;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.lang.ref.Reference;
 import java.net.InetSocketAddress;
@@ -48,6 +50,14 @@ final class NetworkTest extends Fixture {
     }
 
     @Test
+    void keyOfTheDataDirectoryGoesThroughNoProxy() throws Exception {
+        var proxy = own(new Proxy(server));
+        Files.writeString(directory.resolve("api-key"), Server.KEY);
+        runProgram(LocalKey.class, server.url, "-Ddata=" + directory, "-Dproxy=" + proxy.url);
+        assertEquals(0, proxy.count(Server.KEY));
+    }
+
+    @Test
     void hostNameWorksWithAnUnderscoreAndWhileDnsFails() throws Exception {
         Path hosts = Files.writeString(directory.resolve("hosts"), "127.0.0.1 lock_1 lock-1\n");
         runProgram(LosingDns.class, server.url, "-Djdk.net.hosts.file=" + hosts, "-Dsun.net.inetaddr.ttl=0");
@@ -67,6 +77,40 @@ final class NetworkTest extends Fixture {
             eventually(() -> Thread.getAllStackTraces().keySet().stream()
                     .noneMatch(thread -> thread.getName().matches("(tenure|HttpClient)-.*")));
             Reference.reachabilityFence(locks);
+        }
+    }
+
+    static final class LocalKey {
+        public static void main(String[] arguments) throws InterruptedException {
+            String url = System.getProperty("proxy");
+            var proxy = ProxySelector.of(
+                    new InetSocketAddress("127.0.0.1", URI.create(url).getPort()));
+            assertKeyIsMissing(builder(url).build());
+            assertKeyIsMissing(
+                    builder("").httpClient(HttpClient.newBuilder().proxy(proxy)).build());
+            builder("").httpClient(HttpClient.newBuilder()).build().acquire("a").close();
+            Tenure earlier = builder("").build();
+            earlier.acquire("a").close();
+
+            ProxySelector.setDefault(proxy);
+            assertKeyIsMissing(earlier);
+            Tenure custom = builder("").httpClient(HttpClient.newBuilder()).build();
+            // An HttpClient keeps the default that it was built with.
+            ProxySelector.setDefault(null);
+            assertKeyIsMissing(custom);
+        }
+
+        private static Tenure.Builder builder(String proxy) {
+            return new Tenure.Builder(Map.of("TENURE_DATA", System.getProperty("data"), "TENURE_PROXY", proxy))
+                    .url(System.getenv("TENURE_URL"))
+                    .sessionTtl(LIMIT)
+                    .connectTimeout(LIMIT);
+        }
+
+        private static void assertKeyIsMissing(Tenure client) {
+            String message = assertThrows(RejectedException.class, () -> client.holders("a"))
+                    .getMessage();
+            assertTrue(message.contains("no API key"), message);
         }
     }
 
