@@ -37,7 +37,8 @@ record Address(boolean isTls, String host, int port, String authority, String pa
         return addresses.get(Math.floorMod(moves, addresses.size()));
     }
 
+    /** The JDK can take other numbers, as in {@code 127.0.0.256}, for a name, and ask DNS for it. */
     boolean isLoopback() {
-        return host.matches("localhost|::1|127(\\.\\d{1,3}){3}");
+        return host.matches("localhost|::1|127(\\.(25[0-5]|2[0-4]\\d|1\\d\\d|[1-9]?\\d)){3}");
     }
 }

@@ -93,6 +93,20 @@ final class SettingsTest {
     }
 
     @Test
+    void nameThatResemblesALoopbackAddressGetsNoLocalKey() throws Exception {
+        Files.writeString(directory.resolve("api-key"), "local\n");
+        Map.of("LOCALHOST", "local", "[::1]", "local", "127.255.0.10", "local", "127.0.0.256", "", "127.0.0.08", "")
+                .forEach((host, key) -> {
+                    var variables = Map.of("TENURE_DATA", directory.toString(), "TENURE_URL", "http://" + host);
+                    assertEquals(key, new Settings(variables).apiKey(), host);
+                });
+        for (String host :
+                List.of("localhost:1@a/", "127.0.0.1#@a", "localhost\\@a", "localhost\\.a", "localhost#.a")) {
+            assertRefused("TENURE_URL", "http://" + host, "TENURE_URL");
+        }
+    }
+
+    @Test
     void keyFileInCodeOverridesTheKeyOfTheEnvironment() throws Exception {
         var builder = new Tenure.Builder(Map.of("TENURE_API_KEY", "key")).apiKeyFile(directory.resolve("missing"));
         assertThrows(IllegalArgumentException.class, builder::build);
