@@ -34,6 +34,22 @@ final class RunsTest extends Fixture {
     }
 
     @Test
+    void serverLearnsOnlyTheTypeOfAnError() throws Exception {
+        Proxy proxy = own(new Proxy(server));
+        Tenure client = own(builder(proxy.url).build());
+        runAndThrow(client, "wrapped", new IllegalStateException(new IOException("secret")));
+        assertEquals("java.lang.IllegalStateException", lastRun("wrapped", "detail"));
+        assertThrows(
+                AssertionError.class,
+                () -> client.once("error", EVERY, grant -> {
+                    throw new AssertionError("secret");
+                }));
+        assertEquals("java.lang.AssertionError", lastRun("error", "detail"));
+        runAndThrow(client, "stopped", new InterruptedException("secret"));
+        assertEquals(0, proxy.count("secret"));
+    }
+
+    @Test
     void eachStartHasItsOwnSessionWhichEndsAfterARunAndAfterASkip() throws Exception {
         Proxy proxy = own(new Proxy(server));
         Tenure client = own(builder(proxy.url).sessionTtl(LIMIT).build());
