@@ -16,8 +16,8 @@ const oncePrefix = "once-"
 // waits if the server asks it to, such as for the end of the previous period's run: see [WithStartWait]. The errors
 // are those of [Client.Do]; an invalid schedule is an [*Error] with the code "bad_request".
 //
-// A run counts even if the job panics or returns an error. It is then recorded as failed, with the beginning of the
-// error's text, or as stopped if the context of the job has ended. That record releases the lock, so an earlier
+// A run counts even if the job panics or returns an error. It is then recorded as failed, with the type of the error
+// but not its text, or as stopped if the context of the job has ended. That record releases the lock, so an earlier
 // [Grant.Unlock] only ends the context. If no server confirms the record in time, the client logs a warning and
 // continues in the background, for which [Client.Close] waits.
 func (c *Client) Once(

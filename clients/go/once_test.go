@@ -172,7 +172,7 @@ func TestScheduledJobIsRetriedSkippedAndRerun(t *testing.T) {
 	expect(t, must(c.Once(background, "a", 0, unlock, leapDays, WithRetries(2))), true)
 	expect(t, must(c.Once(background, "a", 0, doNothing, leapDays, WithRetries(2))), false)
 	expect(t, must(c.Once(background, "a", 0, doNothing, leapDays, WithRerun())), true)
-	s.awaitRuns("a", "rerun finished, retry finished, scheduled failed disk full")
+	s.awaitRuns("a", "rerun finished, retry finished, scheduled failed *errors.errorString")
 	eventually(t, "all runs end", func() bool { return inspect(c, func() bool { return len(c.runs) == 0 }) })
 	expect(t, len(s.sessions()), 0)
 }

@@ -10,14 +10,17 @@ import (
 	"tenure.invalid/tenure/internal/wire"
 )
 
-// detailBytesMax is far more than the server stores, because it may not recognise a password in a URL that is cut.
-const detailBytesMax = 4096
-
 // recordingOutcome returns a job that leaves its outcome for the release.
 func (job Job) recordingOutcome(caller context.Context) Job {
 	return func(ctx context.Context, grant *Grant) error {
-		h, end := grant.holding, wire.RunEnd{Outcome: "failed", Detail: "panic"}
-		defer func() { h.setRunEnd(end) }()
+		h, end := grant.holding, wire.RunEnd{Outcome: "failed", Detail: "runtime.Goexit"}
+		defer func() {
+			if value := recover(); value != nil {
+				end.Detail = "panic: " + typeOf(value)
+				defer panic(value)
+			}
+			h.setRunEnd(end)
+		}()
 		err := job(ctx, grant)
 		h.checkOuters()
 		isLost := !h.isValid()
@@ -31,7 +34,7 @@ func describeEnd(err, stopCause error, isLost bool) wire.RunEnd {
 	case err == nil && !isLost:
 		return wire.RunEnd{Outcome: "finished"}
 	case err != nil && stopCause == nil:
-		return wire.RunEnd{Outcome: "failed", Detail: shorten(fmt.Sprint(err), detailBytesMax)}
+		return wire.RunEnd{Outcome: "failed", Detail: typeOf(err)}
 	case errors.Is(stopCause, ErrClosed):
 		return wire.RunEnd{Outcome: "stopped", Detail: "client closed"}
 	case isLost:
@@ -39,6 +42,37 @@ func describeEnd(err, stopCause error, isLost bool) wire.RunEnd {
 	default:
 		return wire.RunEnd{Outcome: "stopped", Detail: "cancelled"}
 	}
+}
+
+// typeOf is all that the server gets of an error or a panic, because a message can contain a secret. It prefers the
+// innermost type that is not from the packages errors and fmt, whose types say nothing.
+func typeOf(cause any) (name string) {
+	name = fmt.Sprintf("%T", cause)
+	defer func() { _ = recover() }() // Unwrap can panic, as for a nil pointer. The name so far stays.
+	var wrapped []error
+	switch err := cause.(type) {
+	case interface{ Unwrap() error }:
+		wrapped = []error{err.Unwrap()}
+	case interface{ Unwrap() []error }:
+		wrapped = err.Unwrap()
+	}
+	for _, err := range wrapped {
+		if err == nil {
+			continue
+		}
+		inner := typeOf(err)
+		if !isPlainType(inner) {
+			return inner
+		}
+		if isPlainType(name) {
+			name = inner
+		}
+	}
+	return name
+}
+
+func isPlainType(name string) bool {
+	return strings.HasPrefix(name, "*errors.") || strings.HasPrefix(name, "*fmt.")
 }
 
 func (h *holding) setRunEnd(end wire.RunEnd) {

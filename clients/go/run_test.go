@@ -6,9 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"net/url"
+	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -208,12 +211,41 @@ func TestAmbiguousScheduleAndSkipAfterAFailureAreLogged(t *testing.T) {
 	w.await(t, "failed")
 }
 
-func TestLongPasswordInAnErrorIsNotStored(t *testing.T) {
-	s := newServer(t)
-	failure := errors.New("postgres://app:" + strings.Repeat("secret", 100) + "@db.invalid/app")
-	s.client().Once(background, "a", time.Hour, func(context.Context, *Grant) error { return failure })
-	var job struct{ Runs []struct{ Detail string } }
-	s.call("GET", "jobs/a", "", &job)
-	expect(t, strings.Contains(job.Runs[0].Detail, "secret"), false)
-	expect(t, strings.Contains(job.Runs[0].Detail, "db.invalid"), true)
+func TestOnlyTheTypeOfAnErrorOrPanicIsStored(t *testing.T) {
+	s, text := newServer(t), errors.New("secret")
+	c, request := s.client(), &url.Error{URL: "https://hooks.invalid/secret", Err: text}
+	for i, test := range []struct {
+		err  error
+		want string
+	}{
+		{text, "*errors.errorString"},
+		{fmt.Errorf("secret: %w", text), "*errors.errorString"},
+		{fmt.Errorf("secret: %w", request), "*url.Error"},
+		{errors.Join(request, text), "*url.Error"},
+		{fmt.Errorf("%w: %w", text, request), "*url.Error"},
+		{&fs.PathError{Path: "secret", Err: request}, "*url.Error"},
+		{(*url.Error)(nil), "*url.Error"},
+	} {
+		name := fmt.Sprint("error-", i)
+		_, err := c.Once(background, name, time.Hour, func(context.Context, *Grant) error { return test.err })
+		expect(t, err, test.err)
+		s.awaitRuns(name, "scheduled failed "+test.want)
+	}
+	for i, test := range []struct {
+		value any
+		want  string
+	}{{"secret", "panic: string"}, {fmt.Errorf("%w", request), "panic: *url.Error"}, {nil, "runtime.Goexit"}} {
+		name, recovered := fmt.Sprint("panic-", i), make(chan any)
+		go func() {
+			defer func() { recovered <- recover() }()
+			c.Once(background, name, time.Hour, func(context.Context, *Grant) error {
+				if test.value == nil {
+					runtime.Goexit()
+				}
+				panic(test.value)
+			})
+		}()
+		expect(t, receive(t, recovered), test.value)
+		s.awaitRuns(name, "scheduled failed "+test.want)
+	}
 }

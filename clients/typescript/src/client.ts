@@ -111,8 +111,9 @@ export class Tenure implements AsyncDisposable {
 
   /**
    * Runs a block if the job is due: once in each period of a cron expression, or after 90 % of an interval in
-   * milliseconds. A run that throws counts. It is recorded as failed, or as stopped if the signal of its grant is
-   * aborted. The call can wait for another run to end: for `startWait`, and until the end of the period at most.
+   * milliseconds. A run that throws counts. It is recorded as failed, with the class of the error but not its message,
+   * or as stopped if the signal of its grant is aborted. The call can wait for another run to end: for `startWait`, and
+   * until the end of the period at most.
    *
    * If the block releases its grant, the run has finished at that moment. After `handOver`, no outcome is reported.
    */

@@ -27,7 +27,7 @@ export async function runOnce<T>(
       holding.setRunEnd(
         grant.stopSignal.aborted
           ? { outcome: "stopped", detail: work.isClosed ? "client closed" : "cancelled" }
-          : { outcome: "failed", detail: describe(error) },
+          : { outcome: "failed", detail: classOf(error) },
       );
       throw error;
     }
@@ -35,9 +35,10 @@ export async function runOnce<T>(
   return { ran: true, value: await runBlock(holding, recordingOutcome, options.signal) };
 }
 
-function describe(error: unknown): string {
+/** All that the server gets of an error, because its message and its own properties can contain a secret. */
+function classOf(error: unknown): string {
   try {
-    return String(error);
+    return String(Object.getPrototypeOf(error).constructor.name) || typeof error;
   } catch {
     return typeof error;
   }

@@ -90,8 +90,6 @@ export interface SharedCall<T> extends Call<{ results: Result<T>[] }> {
 }
 
 export const HOLD_MS = 5000;
-/** Far more than the server stores, because it may not recognise a password in a URL that is cut. */
-const DETAIL_BYTES_MAX = 4096;
 const hold = HOLD_MS / 1000;
 
 export const calls = {
@@ -169,7 +167,7 @@ export const calls = {
   }),
   finishJob: ({ name, ...id }: RunId, { outcome, detail }: RunEnd): Call<{ recorded: boolean }> => ({
     path: `jobs/${encodeURIComponent(name)}/finish`,
-    body: { ...id, outcome, detail: detail && cut(detail, DETAIL_BYTES_MAX) },
+    body: { ...id, outcome, detail },
     isSuccess: ({ recorded }) => typeof recorded === "boolean",
   }),
   view: (name: string): Call<View> => ({

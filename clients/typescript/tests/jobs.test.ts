@@ -66,11 +66,11 @@ test("start and finish are repeated, and the error is recorded", async (t) => {
   proxy.once("start", ({ execute, response }) => execute().then(() => response.destroy()));
   proxy.once("finish", rejectWith(503, "unavailable"));
   await assert.rejects(
-    locks.once("repeated", HOUR, () => Promise.reject(new RangeError("\ud800\n".repeat(999)))),
+    locks.once("repeated", HOUR, () => Promise.reject(new RangeError("secret"))),
     RangeError,
   );
   const { outcome, detail } = await lastRun("repeated");
-  assert.match(`${outcome} ${detail}`, /^failed RangeError: /);
+  assert.deepEqual([outcome, detail], ["failed", "RangeError"]);
 });
 
 test("cancelled start leaves the job due", async (t) => {
@@ -187,12 +187,23 @@ test("ambiguous schedule is logged", async (t) => {
   assert.equal(locks.warnings.length, 1);
 });
 
-test("failure is stored without a long password, and logged at the next skip", async (t) => {
+test("failure is stored only as its class, and logged at the next skip", async (t) => {
   const locks = server.client(t);
-  const failure = new Error(`postgres://app:${"secret".repeat(100)}@db.invalid/app`);
-  await assert.rejects(locks.once("password", HOUR, () => Promise.reject(failure)));
-  assert.match(String((await lastRun("password")).detail), /^(?!.*secret).*db\.invalid/);
-  await locks.once("password", HOUR, never);
+  class WebhookError extends Error {}
+  const cases: [unknown, string][] = [
+    [new WebhookError("https://hooks.invalid/secret", { cause: new Error("secret") }), "WebhookError"],
+    [Object.assign(new Error(), { name: "secret" }), "Error"],
+    [{ constructor: { name: "secret" }, toString: () => "secret" }, "Object"],
+    [new (class {})(), "object"],
+    [Object.create(null), "object"],
+    ["secret", "String"],
+    [undefined, "undefined"],
+  ];
+  for (const [index, [thrown, detail]] of cases.entries()) {
+    await assert.rejects(locks.once(`thrown-${index}`, HOUR, () => Promise.reject(thrown)));
+    assert.equal((await lastRun(`thrown-${index}`)).detail, detail);
+  }
+  await locks.once("thrown-0", HOUR, never);
   assert.match(locks.warnings.join(), /failed/);
 });
 
