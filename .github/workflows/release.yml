@@ -35,6 +35,9 @@ jobs:
       - name: Check that the tag has the version of Cargo.toml
         if: github.event_name == 'push'
         run: grep --fixed-strings --line-regexp "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
+      - name: Check that the changelog has the notes
+        if: github.event_name == 'push'
+        run: packaging/notes.sh CHANGELOG.md "$GITHUB_REF_NAME" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY"
       - run: cargo xtask release
         env:
           DEBFULLNAME: ${{ vars.DEBFULLNAME }}
@@ -54,13 +57,19 @@ jobs:
     permissions:
       contents: write
     steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: packaging/notes.sh CHANGELOG.md "$GITHUB_REF_NAME" "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY" >notes.md
       - uses: actions/download-artifact@v7
         with:
           pattern: files-*
           merge-multiple: true
+          path: files
       - name: List the checksums for both processors
+        working-directory: files
         run: rm SHA256SUMS && sums=$(sha256sum -- *) && echo "$sums" >SHA256SUMS
-      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "Tenure ${GITHUB_REF_NAME#v}" --notes "" ./*
+      - run: gh release create "$GITHUB_REF_NAME" --draft --verify-tag --title "Tenure ${GITHUB_REF_NAME#v}" --notes-file notes.md files/*
         env:
           GH_REPO: ${{ github.repository }}
           GH_TOKEN: ${{ github.token }}
