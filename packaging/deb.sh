@@ -20,7 +20,7 @@ build() {
     gzip -9n >"usr/share/doc/$1/changelog.gz" <<END
 $1 ($version) unstable; urgency=medium
 
-  * Tenure $version. The changes are in the history of its repository.
+  * Tenure $version. The changes are in CHANGELOG.md, beside this file.
 
  -- $maintainer  $(date --rfc-email --utc --date="@${SOURCE_DATE_EPOCH:-$(date +%s)}")
 END

@@ -46,6 +46,7 @@ install_into() {
     run_program man-pages "$1/share/man/man1"
     gzip -9 --no-name "$1"/share/man/man1/*
     install_licenses "$1/share/doc/tenure"
+    install -m 644 "$packaging/../CHANGELOG.md" "$1/share/doc/tenure"
     install -D -m 644 -t "$1/share/doc/tenure/examples" "$packaging"/{tenure.toml,../docs/{alerts.yml,grafana.json}}
 }
 

@@ -134,5 +134,10 @@ def test_manual_pages_and_licenses_are_complete(name: str, tmp_path: Path) -> No
 
 
 @pytest.mark.parametrize("name", ["tenure", "tenure-client"])
+def test_changelog_is_included(name: str) -> None:
+    assert f"./usr/share/doc/{name}/CHANGELOG.md" in run("dpkg-deb", "--contents", package(f"{name}_*.deb")).split()
+
+
+@pytest.mark.parametrize("name", ["tenure", "tenure-client"])
 def test_lintian_finds_no_error(name: str) -> None:
     run("lintian", "--allow-root", "--fail-on=error", package(f"{name}_*.deb"))
