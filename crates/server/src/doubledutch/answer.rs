@@ -94,7 +94,7 @@ impl Answer {
 /// Puts the server's name into the `Server` header, as DoubleDutch did in every response, also for unknown routes. A
 /// name that a header cannot contain is only in the bodies.
 pub(crate) fn set_server_header(servername: &str, headers: &mut HeaderMap) {
-    if let Ok(name) = HeaderValue::from_str(servername) {
+    if let Ok(name) = HeaderValue::from_bytes(servername.as_bytes()) {
         headers.insert(header::SERVER, name);
     }
 }

@@ -100,7 +100,7 @@ fn default_name() -> String {
 
 // The name becomes a header of every response.
 fn server_name(text: &str) -> Result<String, BadLine> {
-    match HeaderValue::from_str(text) {
+    match HeaderValue::from_bytes(text.as_bytes()) {
         Ok(_) if !text.is_empty() => Ok(text.to_owned()),
         _ => Err(BadLine::NotAName),
     }

@@ -75,7 +75,6 @@ struct Http1Connection {
 }
 
 /// The next request of a connection.
-#[expect(clippy::large_enum_variant, reason = "it is used at once, and not stored")]
 enum Next {
     Ordinary(Request<Body>),
     /// One for hyper; its bytes are still in `received`.

@@ -47,7 +47,7 @@ pub(super) async fn send_as(
 ) -> Reply {
     let mut request = request(method, path, key);
     for (name, value) in headers {
-        request = request.header(*name, *value);
+        request = request.header(*name, value.as_bytes());
     }
     if !body.is_empty() {
         request = request.header(header::CONTENT_TYPE, "application/json");

@@ -136,7 +136,8 @@ pub(crate) fn route(way: &Way) -> Result<(Option<Proxy>, HeaderMap), ConfigError
     }
     let mut headers = HeaderMap::new();
     for (name, value) in &way.headers {
-        let field = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+        let field =
+            HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value.as_bytes()).ok());
         let Some((name, mut value)) = field else {
             return Err(wrong("TENURE_HEADERS", "has a header that cannot be sent"));
         };
