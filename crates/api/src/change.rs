@@ -12,9 +12,10 @@ use utoipa::openapi::schema::{Object, ObjectBuilder, Schema, Type};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::code::names;
+use crate::json::Json;
 use crate::lock::LostName;
 use crate::resource::StatusName;
-use crate::row::{Json, RowActionName};
+use crate::row::RowActionName;
 use crate::seconds::Seconds;
 use crate::session::SessionEndName;
 use crate::wall::Timestamp;

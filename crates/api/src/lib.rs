@@ -36,6 +36,7 @@ mod folder;
 mod grant_release;
 mod incident;
 mod job;
+mod json;
 mod lock;
 mod lock_details;
 mod message;
@@ -75,6 +76,7 @@ pub use job::{
     JobRun, JobSkip, JobStart, JobStateName, JobView, Jobs, JobsQuery, PlanJobRequest,
     RerunJobRequest, RunKindName, SkipName, StartJobRequest, WaitForJobRequest,
 };
+pub use json::Json;
 pub use lock::{
     AcquireRequest, BreakAnswer, BreakRequest, CheckAnswer, CheckRequest, ConvertRequest,
     EndedName, FindRequest, Grant, GrantedName, HandOverRequest, HistoryView, Holder, KindName,
@@ -92,7 +94,7 @@ pub use resource::{
     StatusName, WorkRenewed, WorkSettled, since,
 };
 pub use row::{
-    IdsRequest, IdsTaken, Json, PutRowQuery, RowActionName, RowKeys, RowSeen, RowWritten, Rows,
+    IdsRequest, IdsTaken, PutRowQuery, RowActionName, RowKeys, RowSeen, RowWritten, Rows,
     RowsQuery, TableDropped, TableMade, TableSeen, Tables, TablesQuery,
 };
 pub use seconds::{NotSeconds, Seconds};

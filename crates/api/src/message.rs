@@ -8,7 +8,7 @@ use tenure_core::{Message, Topic};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::code::names;
-use crate::row::Json;
+use crate::json::Json;
 use crate::wire;
 
 /// The response to `POST /v1/topics/{topic}`.

@@ -10,7 +10,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::change::ChangeEvent;
 use crate::code::names;
-use crate::row::Json;
+use crate::json::Json;
 use crate::seconds::Seconds;
 use crate::wire;
 
@@ -106,6 +106,7 @@ pub struct BeginRequest {
     pub session: Option<SessionHandle>,
     /// The new value. Absent: the value stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "Json::option_as_written")]
     #[schema(value_type = Option<serde_json::Value>)]
     pub value: Option<Json>,
     /// Only if the resource still has this revision.
@@ -156,9 +157,9 @@ fn value(json: Option<&Json>) -> Result<Option<RowValue>, Refusal> {
     };
     let Some(json) = json else { return Ok(None) };
     let value = RowValue::new(json.as_str()).map_err(refused)?;
-    let out_of_range =
-        Refusal::Invalid { field: "value", why: "has a number that is out of range" };
-    Json::check(json.as_str()).map_err(|_| out_of_range)?;
+    let why =
+        "has a number that is out of range, an invalid escape, or a member with a reserved name";
+    Json::check(json.as_str()).map_err(|_| Refusal::Invalid { field: "value", why })?;
     Ok(Some(value))
 }
 
@@ -175,6 +176,7 @@ pub struct CommitRequest {
     pub token: Token,
     /// The new value. Absent: the value of the begin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "Json::option_as_written")]
     #[schema(value_type = Option<serde_json::Value>)]
     pub value: Option<Json>,
 }
@@ -204,6 +206,7 @@ pub struct FailRequest {
     pub reason: Reason,
     /// The new value. Absent: the value of the begin.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(deserialize_with = "Json::option_as_written")]
     #[schema(value_type = Option<serde_json::Value>)]
     pub value: Option<Json>,
 }
@@ -362,9 +365,11 @@ pub struct ResourceView {
     /// Its revision.
     pub revision: u64,
     /// Its value, or the value that it gets when the operation on it is done.
+    #[serde(deserialize_with = "Json::as_written")]
     #[schema(value_type = serde_json::Value)]
     pub value: Json,
     /// The value before an update that is in progress or failed.
+    #[serde(default, deserialize_with = "Json::option_as_written")]
     #[schema(value_type = Option<serde_json::Value>)]
     pub previous: Option<Json>,
     /// Why the last operation failed.

@@ -1,96 +1,17 @@
 //! Tables and their rows.
 
-use serde::{Deserialize, Deserializer, Serialize, de};
-use serde_json::Value;
-use serde_json::value::RawValue;
+use serde::{Deserialize, Serialize};
 use tenure_core::{
-    Ids, Prefix, RequestId, RowAction, RowChange, RowKey, RowValue, RowView, SessionId, TableName,
-    TableView, Topic,
+    Ids, Prefix, RequestId, RowAction, RowChange, RowKey, RowView, SessionId, TableName, TableView,
+    Topic,
 };
 use utoipa::{IntoParams, ToSchema};
 
 use crate::change::ChangeEvent;
 use crate::code::names;
+use crate::json::Json;
 use crate::resource;
 use crate::wire;
-
-/// Any JSON as it was written: numbers keep all digits, and objects their order.
-#[derive(Clone, Debug, Serialize)]
-#[serde(transparent)]
-pub struct Json(Box<RawValue>);
-
-impl Json {
-    /// Its text.
-    pub fn as_str(&self) -> &str {
-        self.0.get()
-    }
-
-    /// Reads it as a type of the caller.
-    pub fn read<'a, T: Deserialize<'a>>(&'a self) -> Result<T, serde_json::Error> {
-        serde_json::from_str(self.as_str())
-    }
-
-    /// Checks that any program can read a text as JSON, whichever features of serde_json it has.
-    ///
-    /// # Errors
-    /// If it is not JSON, or has a number beyond the range of `f64`, which only `arbitrary_precision` accepts.
-    pub fn check(text: &str) -> Result<(), serde_json::Error> {
-        let is_in_range = has_only_finite_numbers(&serde_json::from_str(text)?);
-        if is_in_range { Ok(()) } else { Err(de::Error::custom("number out of range")) }
-    }
-
-    /// Any string as JSON; null if it is not valid JSON.
-    pub(crate) fn of_text(text: &str) -> Self {
-        RawValue::from_string(text.to_owned()).map_or_else(|_| Value::Null.into(), Json)
-    }
-
-    /// Reads it with every digit and in its order. Not possible within a tagged object.
-    pub(crate) fn as_written<'de, D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Box::<RawValue>::deserialize(from).map(Json)
-    }
-
-    fn of_value(value: &Value) -> Self {
-        Json(RawValue::from_string(value.to_string()).expect("a value is JSON"))
-    }
-}
-
-fn has_only_finite_numbers(value: &Value) -> bool {
-    match value {
-        Value::Number(number) => number.as_f64().is_some(),
-        Value::Array(items) => items.iter().all(has_only_finite_numbers),
-        Value::Object(members) => members.values().all(has_only_finite_numbers),
-        Value::Null | Value::Bool(_) | Value::String(_) => true,
-    }
-}
-
-impl PartialEq for Json {
-    fn eq(&self, other: &Self) -> bool {
-        self.as_str() == other.as_str()
-    }
-}
-
-impl Eq for Json {}
-
-/// With sorted keys, also if a crate of the program enables `preserve_order` of serde_json.
-impl From<Value> for Json {
-    fn from(mut value: Value) -> Self {
-        value.sort_all_objects();
-        Json::of_value(&value)
-    }
-}
-
-impl From<RowValue> for Json {
-    fn from(value: RowValue) -> Self {
-        Json::of_text(value.as_str())
-    }
-}
-
-/// Through a value, because raw JSON cannot be read within a tagged object: numbers beyond 64 bits lose digits.
-impl<'de> Deserialize<'de> for Json {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        Value::deserialize(from).map(|value| Json::of_value(&value))
-    }
-}
 
 /// `PUT /v1/tables/{table}/rows/{key}`: what is not in the headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
@@ -154,8 +75,8 @@ pub struct RowSeen {
     #[schema(value_type = String)]
     pub key: RowKey,
     /// Its value.
-    #[serde(deserialize_with = "as_written")]
-    #[schema(value_type = Value)]
+    #[serde(deserialize_with = "Json::as_written")]
+    #[schema(value_type = serde_json::Value)]
     pub value: Json,
     /// Its revision.
     pub revision: u64,
@@ -166,10 +87,6 @@ pub struct RowSeen {
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
     #[schema(value_type = Option<String>)]
     pub bound: Option<SessionId>,
-}
-
-fn as_written<'de, D: Deserializer<'de>>(from: D) -> Result<Json, D::Error> {
-    Box::<RawValue>::deserialize(from).map(Json)
 }
 
 impl From<RowView> for RowSeen {
@@ -329,13 +246,6 @@ impl ChangeEvent {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_value_is_kept_exactly() {
-        let written = r#"{"b":123456789012345678901234567890,"a":1.10}"#;
-        let value = Json::from(RowValue::new(written).expect("it is short"));
-        assert_eq!(serde_json::to_string(&value).expect("it is JSON"), written);
-    }
 
     #[test]
     fn a_row_change_is_read_as_it_was_written() {

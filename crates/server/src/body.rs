@@ -13,7 +13,7 @@ use futures::FutureExt;
 use http::{HeaderMap, header};
 use http_body_util::BodyExt;
 use serde::de::DeserializeOwned;
-use tenure_api::BadReason;
+use tenure_api::{BadReason, Json};
 use tenure_core::{BadText, MessageData, RowValue, limits};
 use tokio::time::timeout;
 
@@ -81,8 +81,7 @@ async fn any_json(headers: &HeaderMap, body: Body) -> Result<String, Error> {
     let bytes = collect(headers, body).await?;
     let not_utf8 = |_| Error::field(BODY, BadReason::Encoding, "the body is not UTF-8");
     let text = std::str::from_utf8(&bytes).map_err(not_utf8)?;
-    serde_json::from_str::<serde_json::Value>(text)
-        .map_err(|error| json_error::error(&bytes, &error))?;
+    Json::check(text).map_err(|error| json_error::error(&bytes, &error))?;
     Ok(text.to_owned())
 }
 

@@ -187,9 +187,8 @@ pub(crate) fn run(arguments: ResourceCommand, global: &Global) -> Result<(), Fai
 }
 
 fn value_of(given: &str) -> Result<Json, Failure> {
-    let value: serde_json::Value =
-        serde_json::from_str(table::json(given)?.get()).expect("it was read as JSON");
-    Ok(Json::from(value))
+    let json = Json::parse(table::json(given)?.get());
+    json.map_err(|why| Failure::usage(format!("the value is not valid JSON: {why}")))
 }
 
 fn session() -> Result<SessionHandle, Failure> {

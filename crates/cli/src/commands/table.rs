@@ -259,7 +259,7 @@ fn standard_input() -> Result<String, Failure> {
 /// The mistake, and a hint only where it fits.
 fn not_json(text: &str, why: serde_json::Error) -> String {
     // Only this reader recognises a trailing comma.
-    let why = serde_json::from_str::<serde_json::Value>(text).err().unwrap_or(why).to_string();
+    let why = tenure_api::Json::check(text).err().unwrap_or(why).to_string();
     let hint = match text.trim_start().chars().next() {
         None => " (it is empty)",
         _ if why.starts_with("trailing comma") => " (remove the comma after the last item)",

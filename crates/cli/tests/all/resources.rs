@@ -20,7 +20,7 @@ fn resource_operation_is_exclusive() {
            "$0" resource commit net n1 --token $token
            "$0" resource commit net n1 --token 1 || echo "exit $?""#,
     );
-    assert!(message.contains("n1  BUILD") && message.contains(r#"{"vlan":7}"#), "{message}");
+    assert!(message.contains("n1  BUILD") && message.contains(r#"{"vlan": 7}"#), "{message}");
     let ends: Vec<&str> = message.lines().skip(2).collect();
     assert_eq!(ends, ["exit 1", "ACTIVE", "exit 75"], "{message}");
     let shown = server.stdout_of(&["resource", "show", "net", "n1"]);

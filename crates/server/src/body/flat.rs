@@ -170,9 +170,14 @@ impl<'de> Deserializer<'de> for Value<'_> {
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(
         self,
-        _: &'static str,
+        name: &'static str,
         visitor: V,
     ) -> Result<V::Value, FormError> {
+        // A field for any JSON, which gets the text as a string.
+        if name.starts_with("$serde_json") {
+            let text = serde_json::Value::from(&*self.0);
+            return text.deserialize_newtype_struct(name, visitor).map_err(de::Error::custom);
+        }
         visitor.visit_newtype_struct(self)
     }
 

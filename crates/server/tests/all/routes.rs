@@ -27,6 +27,7 @@ mod changes;
 mod comparisons;
 mod consumers;
 mod dashboard;
+mod documents;
 mod hostile;
 mod inspection;
 mod jobs;

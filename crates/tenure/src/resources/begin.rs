@@ -84,7 +84,11 @@ impl<V: Row> Resources<V> {
 }
 
 pub(super) fn json<V: Row>(value: &V) -> Result<Json, Refusal> {
-    let json = serde_json::to_value(value).map(Json::from);
+    let json = serde_json::to_value(value).and_then(|mut value| {
+        // Also if a crate of the program enables `preserve_order` of serde_json.
+        value.sort_all_objects();
+        Json::parse(&value.to_string())
+    });
     json.map_err(|why| Refusal::field("value", why.to_string()))
 }
 

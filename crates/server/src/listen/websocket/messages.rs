@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, Version, header};
 use http_body_util::BodyExt;
-use serde::de::{self, SeqAccess, Visitor};
+use serde::de::{self, IgnoredAny, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
 use tenure_api::{BadReason, Code};
@@ -97,14 +97,29 @@ pub(super) fn read_requests(
         return Ok(requests.into_iter().map(numbered).collect());
     }
     // One by one, so that a wrong request fails alone.
-    let read_one = |json: &RawValue| {
-        serde_json::from_str(json.get()).map(numbered).or_else(|why| {
-            let Numbered { id } = serde_json::from_str(json.get())?;
+    let read_one = |json: &[u8]| {
+        serde_json::from_slice(json).map(numbered).or_else(|why| {
+            let Numbered { id } = serde_json::from_slice(json)?;
             Ok(NumberedRequest { id, request: Some(Err(wrong("request", &why.to_string()))) })
         })
     };
-    let requests = read_list(message).and_then(|list| list.into_iter().map(read_one).collect());
+    let requests = split_list(message).and_then(|list| list.into_iter().map(read_one).collect());
     requests.map_err(|error| format!("a message must be a JSON list of requests: {error}"))
+}
+
+/// The text of each item. A `RawValue` cannot hold an item with a reserved member, and would fail the whole list.
+fn split_list(message: &[u8]) -> serde_json::Result<Vec<&[u8]>> {
+    let mut rest = without_byte_order_mark(message);
+    let items = read_list::<IgnoredAny>(message)?.into_iter().map(|_| {
+        // After the bracket, or a comma.
+        let text = &rest.trim_ascii_start()[1..];
+        let mut values = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
+        values.next().transpose()?;
+        let item;
+        (item, rest) = text.split_at(values.byte_offset());
+        Ok(item)
+    });
+    items.collect()
 }
 
 fn read_list<'a, T: Deserialize<'a>>(message: &'a [u8]) -> serde_json::Result<Vec<T>> {
@@ -145,7 +160,8 @@ fn request(
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     }
     for (name, value) in raw.headers.map(read_headers).transpose()?.unwrap_or_default() {
-        let field = HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value).ok());
+        let field =
+            HeaderName::try_from(name).ok().zip(HeaderValue::try_from(value.as_bytes()).ok());
         let (name, value) = field.ok_or_else(|| {
             wrong("headers", "`headers` has a name or value that HTTP does not allow")
         })?;
@@ -302,6 +318,15 @@ mod tests {
     }
 
     #[test]
+    fn a_body_with_a_reserved_member_fails_alone() {
+        let reserved = r#"{"id":1,"path":"/a","body":{"$serde_json::private::RawValue":"1"}}"#;
+        let message = Bytes::from(format!(r#" [ {reserved} , {{"id":2,"path":"/a"}} ]"#));
+        let requests = read_requests(&message, None).unwrap().into_iter();
+        let read = Vec::from_iter(requests.map(|it| (it.id, it.request.unwrap().is_ok())));
+        assert_eq!(read, [(1, false), (2, true)]);
+    }
+
+    #[test]
     fn a_message_has_several_responses() {
         let response = |status: u16, kind: &'static str, body: &'static str| {
             let mut response = Response::new(Body::from(body));
@@ -327,7 +352,10 @@ mod tests {
             // The WebSocket accepts only UTF-8.
             let Ok(text) = std::str::from_utf8(&message) else { continue };
             let Ok(requests) = read_requests(&message, None) else { continue };
-            assert_eq!(requests.len(), serde_json::from_str::<Vec<&RawValue>>(text).unwrap().len());
+            assert_eq!(
+                requests.len(),
+                serde_json::from_str::<Vec<IgnoredAny>>(text).unwrap().len()
+            );
         }
     }
 }
