@@ -1,30 +1,18 @@
 //! Checks the dependencies of the Rust code with `cargo deny`, by the rules of `deny.toml`.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use crate::Outcome;
 use crate::step::run_command;
 use crate::tools::conda_program;
 
-/// The default of `cargo deny`.
-const ADVISORY_DATABASE: &str = "https://github.com/RustSec/advisory-db";
-const CONNECT_TIME_MAX: &str = "30s";
-
-/// Checks licenses and sources, and advisories if their database can be reached. Returns a sentence on what was checked.
+/// Also checks the advisories, by the newest version of their database.
 ///
 /// # Errors
-/// If a dependency breaks a rule.
-pub(crate) fn check_all(root: &Path) -> Result<&'static str, String> {
-    check_licenses_and_sources(root)?;
-    let mut probe = Command::new("timeout");
-    probe.args([CONNECT_TIME_MAX, "git", "ls-remote", ADVISORY_DATABASE, "HEAD"]);
-    probe.env("GIT_TERMINAL_PROMPT", "0").stdout(Stdio::null());
-    if run_command(probe).is_err() {
-        return Ok("Advisories were NOT checked, because their database cannot be reached.");
-    }
-    check(root, &["advisories"])?;
-    Ok("Licenses, sources and advisories were checked.")
+/// If a dependency breaks a rule, or the database cannot be reached.
+pub(crate) fn check_all(root: &Path) -> Outcome {
+    check(root, &["licenses", "sources", "advisories"])
 }
 
 /// The checks whose result depends only on the checkout.

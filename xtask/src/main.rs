@@ -80,7 +80,7 @@ usage: cargo xtask COMMAND
   version NUMBER            set the version of the program, the chart and all clients
   address URL [REGISTRY]    set the repository's public address in all packages and pages, and the host of the image's registry
   release [PROGRAM]         make all files of a release from the static program or this one, and install each; publishes nothing
-  deny                      check licenses and sources of the Rust dependencies, and advisories if their database can be reached
+  deny                      check licenses, sources and security advisories of the Rust dependencies
   tidy                      check the house rules that the compiler and clippy do not know
   alone                     build each backend without the others, after changes of features and before a release
   cross                     check that the program compiles for macOS and the library for Windows; needs micromamba
@@ -132,7 +132,7 @@ fn main() -> ExitCode {
         ["version", number] => version::set(&root(), number),
         ["address", rest @ ..] => address::run(&root(), rest),
         ["release", rest @ ..] => release::run(&root(), rest),
-        ["deny"] => deny::check_all(&root()).map(|checked| println!("{checked}")),
+        ["deny"] => deny::check_all(&root()),
         ["tidy"] => tidy::run(&root()),
         ["alone"] => lint::check_backends_alone(&root()),
         ["cross"] => cross::check(&root()),

@@ -30,11 +30,11 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let unfinished = program_path("packaging", "unfinished");
     remove_directory(&finished)?;
     tools::provide(&[TOOLS, packages::TOOLS].concat())?;
-    let checked = deny::check_all(root)?;
+    deny::check_all(root)?;
     let program = given.map_or_else(|| build_static(root), Ok)?;
     make_and_install(root, &program, &unfinished)?;
     fs::rename(&unfinished, &finished).map_err(at(&finished))?;
-    println!("\n{} has the release of {}\n{checked}", finished.display(), describe(&program)?);
+    println!("\n{} has the release of {}", finished.display(), describe(&program)?);
     Ok(())
 }
 
