@@ -152,7 +152,7 @@ pub(crate) fn with_key_advice(detail: &str) -> String {
     let what = if detail.contains(NO_KEY) { NO_KEY } else { detail };
     format!(
         "{what} (set TENURE_API_KEY_FILE to a file with the key, such as api-key in the server's data directory, or \
-         TENURE_API_KEY to the key itself{})",
+         TENURE_API_KEY to the key itself; the key of a login goes only to its own servers{})",
         crate::service_key::hint()
     )
 }

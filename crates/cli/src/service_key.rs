@@ -3,10 +3,10 @@
 use std::io::ErrorKind;
 use std::path::Path;
 
-use tenure::config::{self, ApiKey, Settings};
+use tenure::config::{self, ApiKey, Settings, Surroundings};
 
-/// In the data directory that the packages configure.
-const FILE: &str = "/var/lib/tenure/api-key";
+/// The data directory that the packages configure.
+const DATA: &str = "/var/lib/tenure";
 
 /// The key, for a client that has no credentials. It is sent to the default address only, because any user can listen
 /// on another port.
@@ -15,12 +15,13 @@ pub(crate) fn find(settings: &Settings) -> Option<ApiKey> {
     if has_credentials || settings.url.as_deref() != Some(config::DEFAULT_URL) {
         return None;
     }
-    config::read_key_file(Path::new(FILE)).ok()
+    let around = Surroundings { data: DATA.into(), ..Surroundings::of_process() };
+    config::discover(settings.clone(), &around).ok()?.api_key
 }
 
 /// The end of the advice about a rejected key. Empty, unless there is a service whose key this user cannot read.
 pub(crate) fn hint() -> &'static str {
-    match std::fs::metadata(FILE) {
+    match std::fs::metadata(Path::new(DATA).join(config::KEY_FILE)) {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => {
             "; for the service on this machine use sudo, or create a key: sudo tenure keys add NAME --role lock"
         }

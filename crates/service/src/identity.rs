@@ -143,7 +143,7 @@ pub enum Unauthenticated {
     /// It has no key.
     #[error(
         "no API key: set TENURE_API_KEY (after a login, `tenure env` prints the settings), or send `Authorization: \
-         Bearer KEY`"
+         Bearer KEY`; the key of a login goes only to its own servers"
     )]
     Missing,
     /// The `Authorization` header is not `Bearer KEY`.

@@ -6,6 +6,9 @@
 //! `%APPDATA%\tenure\client.toml`; `/etc/tenure/client.toml`; and the key that a server on this machine has left in its
 //! data directory (`TENURE_DATA`, `./tenure-data`). That last key is never sent to another machine.
 //!
+//! If a file has a `url`, its key and headers go only to the servers of that URL, and to those that its own `ca` verifies.
+//! A server for which a `ca` is configured must have an `https:` URL, unless it is on this machine.
+//!
 //! In every path, `~` is the home directory. Relative paths in a file start at its directory.
 //!
 //! For servers behind a proxy: `TENURE_PROXY` (a forward proxy, `http://proxy:3128`) and `TENURE_HEADERS` (additional
@@ -13,6 +16,7 @@
 //! variables for browsers are ignored.
 
 mod process;
+mod servers;
 
 pub(crate) use process::host_name;
 
@@ -27,6 +31,8 @@ use serde::Deserialize;
 use tenure_log::has_log;
 use tenure_store::redaction::{shown_file, shown_path, without_value};
 use tenure_store::{PathResolver, UnclearPath};
+
+use servers::Servers;
 
 /// The URL of a server on this machine with default settings.
 pub const DEFAULT_URL: &str = "http://127.0.0.1:7420";
@@ -258,21 +264,46 @@ fn find(given: FoundSettings, around: &Surroundings) -> Result<FoundSettings, Co
     for path in [ca, cert, key].into_iter().flatten() {
         *path = full_path(path);
     }
+    let mut files = Vec::new();
     for path in &around.files {
-        let Some(text) = read_if_there(path)? else { continue };
-        let mut of_file = from_file(path, &text, &found.settings)?;
-        // A URL that is not used must cause no warning or error about its data.
-        if let (None, Some(url)) = (&found.settings.url, &mut of_file.settings.url) {
-            *url = url_beside(path, url).map_err(|why| wrong(path, &format!("url: {why}")))?;
-        }
+        files.extend(ClientFile::read(path)?.map(|file| (path, file)));
+    }
+    // A URL that is not used must cause no warning or error about its data.
+    let first_url = files.iter().find_map(|(path, file)| Some((path, file.url.as_ref()?)));
+    if let (None, Some((path, url))) = (&found.settings.url, first_url) {
+        let url = url_beside(path, url).map_err(|why| wrong(path, &format!("url: {why}")))?;
+        found.settings.url = Some(url);
+    }
+    let servers = Servers::of(found.settings.url.get_or_insert_with(|| DEFAULT_URL.to_owned()));
+    require_tls(&servers, found.settings.ca.as_deref(), None)?;
+    for (path, file) in files {
+        let of_file = file.settings_for(&servers, path, &found.settings)?;
         found = found.or(of_file);
     }
-    let settings = &mut found.settings;
-    let url = settings.url.get_or_insert_with(|| DEFAULT_URL.to_owned());
-    if settings.api_key.is_none() && is_local(url) {
-        settings.api_key = local_key(&around.data)?;
+    if found.settings.api_key.is_none() && servers.are_local() && found.way.proxy.is_none() {
+        found.settings.api_key = local_key(&around.data)?;
     }
     Ok(found)
+}
+
+/// An error if an authority is configured for a server that would get plain HTTP. `named`: it is only for these servers.
+fn require_tls(
+    servers: &Servers,
+    ca: Option<&Path>,
+    named: Option<&Servers>,
+) -> Result<(), ConfigError> {
+    let Some((ca, server)) = ca.zip(servers.find_unencrypted(named)) else { return Ok(()) };
+    let why = format!(
+        "{server} is not encrypted, although this certificate authority is configured for it (check TENURE_CA, \
+         --ca, or ca in client.toml): use https://"
+    );
+    Err(wrong(&shown_path(ca), &why))
+}
+
+/// For `tenure login`: whether each server of `url` is one of those in `other`.
+#[doc(hidden)]
+pub fn are_servers_among(url: &str, other: &str) -> bool {
+    Servers::of(url).are_trusted_by(&Servers::of(other), false)
 }
 
 /// The settings that are valid now: a key file is read again.
@@ -338,39 +369,55 @@ struct ClientFile {
     headers: BTreeMap<String, String>,
 }
 
-fn from_file(path: &Path, text: &str, given: &Settings) -> Result<FoundSettings, ConfigError> {
-    let parsed: Result<ClientFile, toml::de::Error> = toml::from_str(text);
-    let file = parsed.map_err(|error| wrong(path, &with_line(text, &error)))?;
-    let resolver = PathResolver::beside(path);
-    let beside = |written: PathBuf| resolver.full(&written);
-    let api_key = match (file.api_key, file.api_key_file) {
-        (Some(_), Some(_)) => {
-            return Err(wrong(
-                path,
-                "api_key and api_key_file cannot be combined: remove one of them",
-            ));
+impl ClientFile {
+    /// `None` if it does not exist.
+    fn read(path: &Path) -> Result<Option<Self>, ConfigError> {
+        let Some(text) = read_if_there(path)? else { return Ok(None) };
+        let file: Self =
+            toml::from_str(&text).map_err(|error| wrong(path, &with_line(&text, &error)))?;
+        if file.api_key.is_some() && file.api_key_file.is_some() {
+            let why = "api_key and api_key_file cannot be combined: remove one of them";
+            return Err(wrong(path, why));
         }
-        (Some(key), None) => {
-            Some(ApiKey::parse(&key).map_err(|why| wrong(path, &format!("api_key {why}")))?)
+        match header_fault(&file.headers) {
+            Some(why) => Err(wrong(path, &format!("headers {why}"))),
+            None => Ok(Some(file)),
         }
-        (None, Some(key_file)) if given.api_key.is_none() => {
-            Some(read_key_file(&beside(key_file))?)
-        }
-        (None, _) => None,
-    };
-    if let Some(why) = header_fault(&file.headers) {
-        return Err(wrong(path, &format!("headers {why}")));
     }
-    let way = Way { proxy: file.proxy, headers: file.headers };
-    let settings = Settings {
-        url: file.url,
-        api_key,
-        ca: file.ca.map(beside),
-        cert: file.cert.map(beside),
-        key: file.key.map(beside),
-        connect_timeout: file.connect_timeout.map(Duration::from),
-    };
-    Ok(FoundSettings { settings, way })
+
+    /// What counts for these servers, without the URL. `earlier`: the settings that override the file.
+    fn settings_for(
+        self,
+        servers: &Servers,
+        path: &Path,
+        earlier: &Settings,
+    ) -> Result<FoundSettings, ConfigError> {
+        let resolver = PathResolver::beside(path);
+        let beside = |written: PathBuf| resolver.full(&written);
+        let (named, ca) = (self.url.as_deref().map(Servers::of), self.ca.map(beside));
+        require_tls(servers, ca.as_deref(), named.as_ref())?;
+        let has_its_ca = ca.is_some() && (earlier.ca.is_none() || earlier.ca == ca);
+        let is_trusted = named.is_none_or(|named| servers.are_trusted_by(&named, has_its_ca));
+        let api_key = match (self.api_key, self.api_key_file) {
+            _ if !is_trusted => None,
+            (Some(key), _) => {
+                Some(ApiKey::parse(&key).map_err(|why| wrong(path, &format!("api_key {why}")))?)
+            }
+            (None, Some(file)) if earlier.api_key.is_none() => Some(read_key_file(&beside(file))?),
+            (None, _) => None,
+        };
+        let settings = Settings {
+            url: None,
+            api_key,
+            // `tenure env` and `tenure login` would configure it for a server without TLS.
+            ca: ca.filter(|_| is_trusted || servers.has_encrypted()),
+            cert: self.cert.map(beside),
+            key: self.key.map(beside),
+            connect_timeout: self.connect_timeout.map(Duration::from),
+        };
+        let headers = if is_trusted { self.headers } else { BTreeMap::new() };
+        Ok(FoundSettings { settings, way: Way { proxy: self.proxy, headers } })
+    }
 }
 
 /// The parser's message with the number of the line. The line itself may contain the key.
@@ -475,20 +522,6 @@ fn headers(text: &str) -> Result<BTreeMap<String, String>, ConfigError> {
     lines.map(pair).collect()
 }
 
-/// Whether all servers of the URL are on this machine.
-fn is_local(url: &str) -> bool {
-    url.split(',').all(|one| {
-        let rest = one.trim().split_once("://").map_or("", |(_, rest)| rest);
-        let authority = rest.split(['/', '?']).next().unwrap_or_default();
-        let host = match authority.strip_prefix('[') {
-            Some(v6) => v6.split(']').next().unwrap_or_default(),
-            None => authority.split(':').next().unwrap_or_default(),
-        };
-        host.eq_ignore_ascii_case("localhost")
-            || host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_loopback())
-    })
-}
-
 fn local_key(data: &Path) -> Result<Option<ApiKey>, ConfigError> {
     let path = data.join(KEY_FILE);
     match read_key_file(&path) {
@@ -539,180 +572,4 @@ fn read(path: &Path) -> Result<String, ConfigError> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    struct Home(tempfile::TempDir);
-
-    impl Home {
-        fn new() -> Self {
-            Home(tempfile::tempdir().unwrap())
-        }
-
-        fn file(&self, name: &str, text: &str) -> PathBuf {
-            let path = self.0.path().join(name);
-            std::fs::write(&path, text).unwrap();
-            path
-        }
-
-        fn around(&self, variables: &[(&str, &str)]) -> Surroundings {
-            let pair = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
-            Surroundings {
-                variables: variables.iter().map(pair).collect(),
-                files: vec![self.0.path().join("client.toml"), self.0.path().join("etc.toml")],
-                data: self.0.path().into(),
-            }
-        }
-    }
-
-    fn key(settings: &Settings) -> &str {
-        settings.api_key.as_ref().map_or("", ApiKey::secret)
-    }
-
-    #[test]
-    fn settings_are_completed_in_the_documented_order() {
-        let home = Home::new();
-        home.file("api-key", "from-data\n");
-        let nothing = discover(Settings::default(), &home.around(&[])).unwrap();
-        assert_eq!((nothing.url.as_deref(), key(&nothing)), (Some(DEFAULT_URL), "from-data"));
-        home.file(
-            "etc.toml",
-            "url = \"https://etc\"\napi_key = \"from-etc\"\nconnect_timeout = \"3s\"",
-        );
-        let etc = discover(Settings::default(), &home.around(&[])).unwrap();
-        assert_eq!((etc.url.as_deref(), key(&etc)), (Some("https://etc"), "from-etc"));
-        home.file("client.toml", "api_key_file = \"mine\"");
-        home.file("mine", "from-home");
-        let own = discover(Settings::default(), &home.around(&[])).unwrap();
-        assert_eq!((own.url.as_deref(), key(&own)), (Some("https://etc"), "from-home"));
-        assert_eq!(own.connect_timeout, Some(Duration::from_secs(3)));
-        let around = home.around(&[("TENURE_API_KEY", "from-env"), ("TENURE_URL", "http://env")]);
-        assert_eq!(key(&discover(Settings::default(), &around).unwrap()), "from-env");
-        let given = Settings { api_key: ApiKey::new("given"), ..Settings::default() };
-        let all = discover(given, &around).unwrap();
-        assert_eq!((all.url.as_deref(), key(&all)), (Some("http://env"), "given"));
-    }
-
-    #[test]
-    fn the_key_in_the_data_directory_is_never_sent_to_another_machine() {
-        let home = Home::new();
-        home.file("api-key", "local\n");
-        let at = |url: &str| {
-            let given = Settings { url: Some(url.into()), ..Settings::default() };
-            discover(given, &home.around(&[])).unwrap().api_key.is_some()
-        };
-        assert!(at("http://127.0.0.1:1") && at("http://localhost") && at("https://[::1]:7"));
-        assert!(!at("http://example.org"));
-        assert!(!at("http://127.0.0.1:1,http://example.org"));
-        assert!(!at("http://127.0.0.1.example.org"));
-    }
-
-    #[test]
-    fn an_invalid_file_is_named_without_showing_its_key() {
-        let home = Home::new();
-        home.file("client.toml", "api_key = \"hush\" extra");
-        let error = discover(Settings::default(), &home.around(&[])).unwrap_err().to_string();
-        assert!(error.contains("client.toml") && !error.contains("hush"), "{error}");
-        home.file("client.toml", "keys = 1");
-        let error = discover(Settings::default(), &home.around(&[])).unwrap_err().to_string();
-        assert!(error.contains("keys"), "{error}");
-        let around = home.around(&[("TENURE_API_KEY_FILE", "/nowhere/at/all")]);
-        assert!(from_variables(&around).is_err());
-    }
-
-    #[test]
-    fn debug_hides_the_key() {
-        let key = ApiKey::new("  hush ").unwrap();
-        assert_eq!((key.secret(), format!("{key:?}").contains("hush")), ("hush", false));
-        assert_eq!(ApiKey::new("two words"), None);
-        assert_eq!(ApiKey::new("\n"), None);
-    }
-
-    #[test]
-    fn the_default_note_contains_the_process_id() {
-        let note = default_note();
-        assert!(note.contains('@') && note.contains(&std::process::id().to_string()), "{note}");
-    }
-
-    #[test]
-    fn a_byte_order_mark_is_ignored() {
-        let home = Home::new();
-        let path = home.file("key", "\u{feff}secret\r\n");
-        assert_eq!(read_key_file(&path).unwrap().secret(), "secret");
-        home.file("client.toml", "\u{feff}url = \"https://a\"\r\n");
-        let found = discover(Settings::default(), &home.around(&[])).unwrap();
-        assert_eq!(found.url.as_deref(), Some("https://a"));
-        std::fs::write(&path, b"\xFF\xFEs\0e\0").unwrap();
-        let refused = read_key_file(&path).unwrap_err().to_string();
-        assert!(refused.contains("UTF-16"), "{refused}");
-    }
-
-    #[test]
-    fn the_proxy_and_headers_are_found_in_the_same_places() {
-        let home = Home::new();
-        home.file(
-            "client.toml",
-            "proxy = \"http://p:1\"\n[headers]\nX-A = \"file\"\nX-B = \"file\"",
-        );
-        let around = home.around(&[("TENURE_HEADERS", "X-A: variable: 1\n\n")]);
-        let way = find(FoundSettings::default(), &around).unwrap().way;
-        assert_eq!(way.proxy.as_deref(), Some("http://p:1"));
-        let headers: Vec<_> = way.headers.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
-        assert_eq!(headers, [("X-A", "variable: 1"), ("X-B", "file")]);
-        let wrong = home.around(&[("TENURE_HEADERS", "secret")]);
-        let refused = find(FoundSettings::default(), &wrong).err().unwrap().to_string();
-        assert!(refused.contains("TENURE_HEADERS") && !refused.contains("secret"), "{refused}");
-    }
-
-    #[test]
-    fn the_file_is_also_found_where_windows_keeps_settings() {
-        let variable = |name: &str| ["USERPROFILE", "APPDATA"].contains(&name).then(|| name.into());
-        let on_windows = ["USERPROFILE/.config", "APPDATA", "/etc"];
-        let on_windows = on_windows.map(|path| Path::new(path).join("tenure/client.toml"));
-        assert_eq!(client_files(variable, None, true), on_windows);
-        assert_eq!(client_files(variable, None, false), on_windows[2..]);
-    }
-
-    #[test]
-    fn a_key_may_follow_empty_lines_everywhere() {
-        let home = Home::new();
-        let file = home.file("key", "\r\n \n secret\r\n# of ci\n");
-        home.file("client.toml", "api_key = \"\\nsecret\\n\"");
-        let file = [("TENURE_API_KEY_FILE", file.to_str().unwrap())];
-        for variables in [&[][..], &file, &[("TENURE_API_KEY", "\nsecret\n")]] {
-            let found = discover(Settings::default(), &home.around(variables)).unwrap();
-            assert_eq!(key(&found), "secret", "{variables:?}");
-        }
-    }
-
-    #[test]
-    fn errors_of_a_file_have_the_line_or_the_cause() {
-        let home = Home::new();
-        for (text, why) in [
-            ("url = \"http://a\"\n\napi_key = hush", "client.toml: line 3: "),
-            ("\nkeys = 1", "client.toml: line 2: "),
-            ("api_key = \"“hush”\"", "typographic quotes"),
-            ("api_key = \"Bearer hush\"", "no blanks"),
-            ("headers.\"ä\" = \"hush\"", "client.toml: headers has an invalid header name"),
-            ("headers.a = \"hush\\n\"", "control character"),
-        ] {
-            home.file("client.toml", text);
-            let error = discover(Settings::default(), &home.around(&[])).unwrap_err().to_string();
-            assert!(error.contains(why) && !error.contains("hush"), "{error}");
-        }
-        home.file("client.toml", "headers.X-City = \"Zürich\"");
-        assert!(discover(Settings::default(), &home.around(&[])).is_ok());
-    }
-
-    #[test]
-    fn paths_in_the_url_of_a_file_start_at_that_file() {
-        let home = Home::new();
-        for (before, after) in [("file:", "?prefix=a/"), ("sqlite:", ""), ("etcd://h?ca=", "&x=1")]
-        {
-            home.file("client.toml", &format!("url = \"{before}locks{after}\""));
-            let found = discover(Settings::default(), &home.around(&[])).unwrap();
-            let full = home.0.path().join("locks");
-            assert_eq!(found.url.unwrap(), format!("{before}{}{after}", full.display()));
-        }
-    }
-}
+mod tests;

@@ -1,6 +1,7 @@
 //! `tenure login`: stores the settings of a connection for later commands.
 
 use std::fs;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
@@ -35,7 +36,7 @@ pub(crate) struct LoginArgs {
     /// Read an invitation from standard input; --url replaces its URL
     #[arg(value_name = "-")]
     invitation: Option<String>,
-    /// Change a client.toml that is not a login to this URL; its other settings stay, but not its comments
+    /// Change a client.toml that is not a login to this URL; its other settings stay, but not its comments, or headers for other servers
     #[arg(long)]
     overwrite: bool,
 }
@@ -48,12 +49,12 @@ pub(crate) fn run(arguments: &LoginArgs, global: &Global) -> Result<(), Failure>
     fs::create_dir_all(directory).map_err(|error| cannot_write(directory, &error))?;
     // The connection reports an unreadable or invalid file, before it is replaced.
     let old = fs::read_to_string(&path).unwrap_or_default();
-    let new = settings(&old, &invitation);
+    let (new, key_file) = settings(&old, &invitation);
     let settings =
         PendingFile::create(&path, arguments.overwrite || new == old)?.with_text(&new)?;
     let beside =
         |name, text: &str| PendingFile::create(&directory.join(name), true)?.with_text(text);
-    let key = beside(LOGIN_KEY_FILE, &invitation.api_key)?;
+    let key = beside(key_file.as_str(), &invitation.api_key)?;
     let ca = invitation.ca.as_deref().map(|ca| beside(CA_FILE, ca)).transpose()?;
     let ca_file = ca.as_ref().map(|ca| ca.temporary.path().to_owned());
     let is_invited = arguments.invitation.is_some();
@@ -132,14 +133,25 @@ fn invitation_failure(error: ConnectError, ca_file: Option<&Path>) -> Failure {
     }
 }
 
-/// The new text of `client.toml`.
-fn settings(text: &str, invitation: &Invitation) -> String {
+/// The new text of `client.toml`, and the name of the key's file.
+fn settings(text: &str, invitation: &Invitation) -> (String, String) {
     let mut table: toml::Table = text.trim_start_matches('\u{feff}').parse().unwrap_or_default();
+    let old = |name| table.get(name).and_then(toml::Value::as_str);
+    let key_file = if old("url").is_some_and(|url| !config::are_servers_among(&invitation.url, url))
+    {
+        table.remove("headers");
+        // After `tenure env`, programs send what is in the old file to the old servers.
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&invitation.url);
+        format!("{hash:x}-{LOGIN_KEY_FILE}")
+    } else {
+        let is_of_login = |name: &&str| name.ends_with(LOGIN_KEY_FILE) && !name.contains('/');
+        old("api_key_file").filter(is_of_login).unwrap_or(LOGIN_KEY_FILE).to_owned()
+    };
     table.retain(|name, _| !matches!(name, "api_key" | "ca"));
     table.insert("url".into(), invitation.url.as_str().into());
-    table.insert("api_key_file".into(), LOGIN_KEY_FILE.into());
+    table.insert("api_key_file".into(), key_file.as_str().into());
     table.extend(invitation.ca.as_ref().map(|_| ("ca".to_owned(), CA_FILE.into())));
-    table.to_string()
+    (table.to_string(), key_file)
 }
 
 fn report(connection: &Connection, key: &str, file: &Path) -> Result<(), Failure> {

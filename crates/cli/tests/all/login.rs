@@ -150,3 +150,43 @@ fn certificate_needs_a_host_and_replaces_no_file() {
     assert_eq!(["A.example.org.,[fd00::1]", "b", "b --overwrite"].map(sign), [0, 64, 0]);
     assert_eq!([mode(&home, "server.key"), mode(&home, "server.crt")], [0o600, 0o644]);
 }
+
+#[test]
+fn secrets_of_a_login_do_not_go_to_another_server() {
+    let (own, other, home) = (Server::start(), Server::start(), tempdir().unwrap());
+    assert_eq!(run_with_input(&mut tenure(&home, "login -"), &invite(&own)).code, 0);
+    let file = home.path().join("tenure/client.toml");
+    fs::write(&file, fs::read_to_string(&file).unwrap() + "headers.X-Token = 'hush'\n").unwrap();
+    let done = run(&mut tenure(&home, &format!("ls --url {}", other.url)));
+    assert!(done.code == 77 && done.stderr.contains("no API key"), "{}", done.stderr);
+    for (server, has_headers) in [(&own, true), (&other, false)] {
+        let invitation = server.stdout_of(&["keys", "add", "db", "--role", "lock", "--invite"]);
+        assert_eq!(run_with_input(&mut tenure(&home, "login - --overwrite"), &invitation).code, 0);
+        assert_eq!(fs::read_to_string(&file).unwrap().contains("hush"), has_headers);
+    }
+}
+
+#[test]
+fn variables_of_one_login_do_not_get_the_key_of_the_next() {
+    let (servers, home) = ([Server::start(), Server::start()], tempdir().unwrap());
+    let exports = servers.each_ref().map(|server| {
+        let invitation = invite(server);
+        for arguments in ["login - --overwrite", "login -"] {
+            assert_eq!(run_with_input(&mut tenure(&home, arguments), &invitation).code, 0);
+        }
+        run(&mut tenure(&home, "env")).stdout
+    });
+    for exports in exports {
+        let done =
+            run(clean("sh", home.path()).args(["-c", &format!("{exports}\"$0\" ls"), TENURE]));
+        assert_eq!(done.code, 0, "{exports}{}", done.stderr);
+    }
+}
+
+#[test]
+fn plain_http_to_another_machine_is_refused_with_an_authority() {
+    let home = tempdir().unwrap();
+    // It sends no request.
+    let done = run(tenure(&home, "env --url http://locks.invalid").env("TENURE_CA", "ca.crt"));
+    assert!(done.code == 64 && done.stderr.contains("use https://"), "{}", done.stderr);
+}
