@@ -1,5 +1,6 @@
 //! Scheduled jobs: one run in each period, whichever program starts it.
 
+use std::any::type_name;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -162,14 +163,17 @@ impl<'a> Once<'a> {
         self.run_and_report(work, |_| RunOutcome::Finished).await
     }
 
-    /// Like [`run`](Once::run), but the run is recorded as failed if `work` returns an error.
+    /// Like [`run`](Once::run), but the run is recorded as failed if `work` returns an error. Only the name of the
+    /// error's type is stored, because its text can contain a secret.
     pub async fn try_run<T, E>(
         self,
         work: impl AsyncFnOnce(&Grant) -> Result<T, E>,
     ) -> Result<Turn<Result<T, E>>, RunError> {
         let outcome_of = |result: &Result<T, E>| match result {
             Ok(_) => RunOutcome::Finished,
-            Err(_) => RunOutcome::Failed { exit_status: None, detail: None },
+            Err(_) => {
+                RunOutcome::Failed { exit_status: None, detail: Some(type_name::<E>().into()) }
+            }
         };
         self.run_and_report(work, outcome_of).await
     }
