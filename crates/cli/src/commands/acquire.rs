@@ -22,7 +22,7 @@ use crate::{grant_variables, parent_process, shared_id};
 /// command, tenure lock is safer.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Example:\n  grant=$(tenure acquire deploy --ttl 5m --export) || exit\n  eval \"$grant\"\n  ./deploy.sh --token $TENURE_TOKEN\n  tenure release deploy"
+    after_help = "Example:\n  set +x    # keeps the lease out of a build's log\n  grant=$(tenure acquire deploy --ttl 5m --export) || exit\n  eval \"$grant\"\n  ./deploy.sh --token $TENURE_TOKEN\n  tenure release deploy"
 )]
 pub(crate) struct AcquireArgs {
     #[command(flatten)]

@@ -16,7 +16,9 @@ use crate::output::shell_word;
 /// They have the URL, the API key and the certificates that this command uses, for example after tenure login. A key in
 /// a file is printed as the path of that file.
 #[derive(Args, Debug)]
-#[command(after_help = "Example:\n  eval \"$(tenure env)\"")]
+#[command(
+    after_help = "Example:\n  set +x    # keeps a key out of a build's log\n  eval \"$(tenure env)\""
+)]
 pub(crate) struct EnvArgs {}
 
 /// Sends no request.

@@ -16,7 +16,7 @@ use crate::lease::LeaseArgument;
 /// Prints the new lease. The fencing token is higher, and the old lease becomes invalid.
 #[derive(Args, Debug)]
 #[command(
-    after_help = "Example, with the lease of the other process in TENURE_LEASE:\n  grant=$(tenure hand-over deploy --export) || exit\n  eval \"$grant\""
+    after_help = "Example, with the lease of the other process in TENURE_LEASE:\n  set +x    # keeps the lease out of a build's log\n  grant=$(tenure hand-over deploy --export) || exit\n  eval \"$grant\""
 )]
 pub(crate) struct HandOverArgs {
     /// The lock [default: TENURE_LOCK]

@@ -378,3 +378,21 @@ fn repeated_restore_changes_nothing() {
         assert!(files(&machine.root) == before, "{restore}");
     }
 }
+
+/// Jenkins runs each script with `sh -xe`.
+#[test]
+fn traced_recipes_show_no_lease() {
+    let server = Server::start();
+    let machine = Machine::of_pipeline(&server, 1);
+    fs::copy(machine.root.join("test.sh"), machine.root.join("check-environment.sh")).unwrap();
+    machine.run(&ci_recipe("acquire --any"));
+    let mut recipes = Vec::from(ci_recipes());
+    recipes.retain(|recipe| recipe.contains("--export"));
+    recipes.push(recipe("use/cli.md", "--export"));
+    for recipe in recipes {
+        let done = run(&mut machine.shell(&format!("set -xe\n{recipe}\nprintenv TENURE_LEASE")));
+        assert_eq!(done.code, 0, "{recipe}{}", done.stderr);
+        let lease = done.stdout.lines().find(|line| line.parse::<tenure::Lease>().is_ok()).unwrap();
+        assert!(!done.stderr.contains(lease), "{recipe}{}", done.stderr);
+    }
+}
