@@ -4,13 +4,7 @@
 
 #[cfg(feature = "cassandra")]
 mod cassandra;
-#[cfg(any(
-    feature = "mysql",
-    feature = "nats",
-    feature = "postgres",
-    feature = "redis",
-    feature = "zookeeper"
-))]
+#[cfg(any(feature = "nats", feature = "redis", feature = "zookeeper"))]
 mod crypto_provider;
 mod error_logger;
 #[cfg(feature = "etcd")]
@@ -129,7 +123,7 @@ pub fn open(url: &StoreUrl) -> BoxFuture<'_, Result<Arc<dyn Store>, OpenError>> 
         if let Some(info) = find_driver(&url.driver) {
             url.allow_options(info.options)?;
         }
-        tls_demands::log_warnings(url);
+        tls_demands::log_unused_authority(url);
         let store = open_with_driver(&with_full_paths(url)?).await;
         let store = store.map_err(|error| error.with_advice(url))?;
         Ok(intercept(store, Arc::new(ErrorLogger::new(url))))

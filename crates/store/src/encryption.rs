@@ -10,9 +10,10 @@ pub(crate) enum Encryption {
     Preferred,
     /// Always, without verification.
     Required,
-    /// Always, and the certificate must be from a trusted authority.
+    /// A demand for a certificate from the given authority, with any name. The SQL library also trusts all public
+    /// authorities, so a translated URL never has this mode.
     VerifiedAuthority,
-    /// As before, and it must name the host.
+    /// Always, and the certificate must be from a trusted authority, and name the host.
     Verified,
 }
 

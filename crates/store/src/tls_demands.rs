@@ -1,10 +1,10 @@
-//! Compares the security of a translated URL with what the database's own client would demand.
+//! Follows the demands for security that a database's own client takes from its environment, or refuses them.
 
 use std::path::Path;
 
-use crate::encryption::Encryption::{self, Disabled, Preferred, Required, VerifiedAuthority};
+use crate::encryption::Encryption::{self, Disabled, Preferred, Required, Verified};
 use crate::paths::PathResolver;
-use crate::url::StoreUrl;
+use crate::url::{BadUrl, StoreUrl};
 use crate::url_aliases::{Meaning, folded, is_about_security, meaning};
 
 /// Returns the value of an environment variable.
@@ -40,10 +40,74 @@ pub(crate) fn variable(name: &str) -> Option<String> {
     }
 }
 
-/// Logs in what the database's own client would be stricter (`tls_warning`).
-pub(crate) fn log_warnings(url: &StoreUrl) {
-    for notice in variable_warnings(url, &variable).chain(file_warnings(url, &variable)) {
+/// Logs if the URL names an authority that MySQL's own client would not use either (`tls_warning`).
+pub(crate) fn log_unused_authority(url: &StoreUrl) {
+    if let ("mysql", Preferred | Required, Some(file)) =
+        (url.driver.as_str(), Encryption::of(url), url.option("ca"))
+    {
+        let notice =
+            format!("{url} accepts any certificate: add `tls=on` to check it against {file}");
         tracing::warn!(event = "tls_warning", notice);
+    }
+}
+
+/// The variables that require TLS for a URL, each with the mode that it requires.
+pub(crate) fn of_variables(
+    url: &StoreUrl,
+    environment: Environment<'_>,
+) -> Result<Vec<(&'static str, Encryption)>, BadUrl> {
+    let mut demands = Vec::new();
+    for (name, option, value) in set_variables(url, environment) {
+        let demand = match meaning(&url.driver, option, &value) {
+            Some(Meaning::Demand(demand)) => demand,
+            Some(Meaning::Mode) => Encryption::parse(&value).ok_or_else(|| BadUrl::Part {
+                part: "the TLS mode",
+                why: format!(
+                    "comes from the variable {name}, which must be `disable`, `allow`, `prefer`, \
+                     `require` or `verify-full`, not `{value:.40}`"
+                ),
+            })?,
+            _ => continue,
+        };
+        // As in libpq, a Unix socket needs no TLS.
+        demands.extend((demand >= Required && !has_only_sockets(url)).then_some((name, demand)));
+    }
+    Ok(demands)
+}
+
+/// An error if the environment has a demand that a connection to the translated URL does not meet.
+pub(crate) fn reject_unmet(url: &StoreUrl, environment: Environment<'_>) -> Result<(), BadUrl> {
+    let unmet = |why| Err(BadUrl::Part { part: "the security", why });
+    let encryption = Encryption::of(url);
+    for (name, option, value) in set_variables(url, environment) {
+        let remedy = match option {
+            "ca" | "cert" if encryption < Required => {
+                format!("write `{option}={value}` in the URL, or unset the variable")
+            }
+            // The service file can have any demand.
+            "service" if encryption < Verified && !has_only_sockets(url) => {
+                "Tenure reads no service file, so write `tls=on` in the URL, or unset the variable"
+                    .into()
+            }
+            _ if meaning(&url.driver, option, &value).is_none()
+                && is_unmet(url, option, &value) =>
+            {
+                "Tenure does not support it, so unset it if the URL is secure enough".into()
+            }
+            _ => continue,
+        };
+        return unmet(format!("is less than the variable {name} demands: {remedy}"));
+    }
+    match environment("HOME").map(|home| format!("{home}/.postgresql/root.crl")) {
+        Some(file)
+            if url.driver == "postgres" && encryption == Verified && Path::new(&file).exists() =>
+        {
+            unmet(format!(
+                "is less than {file} demands: Tenure reads no revocation list, so move that file, or set \
+                 HOME to another directory"
+            ))
+        }
+        _ => Ok(()),
     }
 }
 
@@ -71,8 +135,8 @@ fn is_demand(url: &StoreUrl, name: &str, value: &str) -> bool {
         | ("gsslib" | "sslpassword" | "sslkeylogfile" | "sslmaxprotocolversion", _)
         | ("ssldisabled", _)
         | ("sslfactory", "org.postgresql.ssl.nonvalidatingfactory") => false,
-        ("sslcrl", _) => encryption >= VerifiedAuthority && !is_missing(value),
-        ("sslcrldir", _) => encryption >= VerifiedAuthority,
+        ("sslcrl", _) => encryption == Verified && !is_missing(value),
+        ("sslcrldir", _) => encryption == Verified,
         ("requirepeer", _) => url.hosts.iter().any(|(host, _)| host.starts_with('/')),
         ("sslminprotocolversion" | "tlsversion" | "tlsversions" | "enabledtlsprotocols", list) => {
             encryption != Disabled && !list.contains("1.2")
@@ -81,64 +145,19 @@ fn is_demand(url: &StoreUrl, name: &str, value: &str) -> bool {
     }
 }
 
-fn variable_warnings(url: &StoreUrl, environment: Environment<'_>) -> impl Iterator<Item = String> {
+/// The variables of the URL's driver that are set: name, option and value.
+fn set_variables(
+    url: &StoreUrl,
+    environment: Environment<'_>,
+) -> impl Iterator<Item = (&'static str, &'static str, String)> {
     let own = VARIABLES.into_iter().filter(|(driver, ..)| *driver == url.driver);
-    own.filter_map(move |(driver, name, option)| {
-        let value = environment(name)?;
-        let (is_dropped, is_supported) = match option {
-            "ca" | "cert" => (Encryption::of(url) < Required, true),
-            // The service file can have any demand.
-            "service" => (true, false),
-            _ => (is_unmet(url, option, &value), meaning(driver, option, &value).is_some()),
-        };
-        let remedy = if is_supported {
-            format!("write `{option}={value}` in the URL, or unset the variable")
-        } else if option == "service" {
-            "Tenure reads no service file, so write its host, database and `sslmode` in the URL"
-                .into()
-        } else {
-            "Tenure does not support it, so unset it if the URL is secure enough".into()
-        };
-        is_dropped.then(|| format!("the variable {name} is ignored for {url}: {remedy}"))
-    })
+    own.filter_map(|(_, name, option)| Some((name, option, environment(name)?)))
 }
 
-fn file_warnings(url: &StoreUrl, environment: Environment<'_>) -> Vec<String> {
-    let (encryption, mut warnings) = (Encryption::of(url), Vec::new());
-    match (url.driver.as_str(), encryption, url.option("ca")) {
-        // The client library always trusts Mozilla's authorities.
-        ("mysql" | "postgres", VerifiedAuthority, _) => warnings.push(format!(
-            "{url} also accepts a certificate that a public authority has issued for any \
-             other host: add `tls=on` to check the name of the host"
-        )),
-        ("mysql", Preferred | Required, Some(file)) => warnings.push(format!(
-            "{url} accepts any certificate: add `tls=on` to check it against {file}"
-        )),
-        _ => {}
-    }
-    if url.driver == "postgres"
-        && encryption >= VerifiedAuthority
-        && let Some(file) = environment("HOME").map(|home| format!("{home}/.postgresql/root.crl"))
-        && Path::new(&file).exists()
-    {
-        warnings.push(format!(
-            "the revocation list {file} is ignored for {url}: Tenure accepts revoked \
-             certificates"
-        ));
-    }
-    warnings
-}
-
-#[cfg(test)]
-#[cfg(all(feature = "etcd", feature = "nats"))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn certificates_in_variables_are_reported_without_tls() {
-        for (url, count) in [("etcd://h", 2), ("nats://h", 2), ("tls://h", 0), ("memory:", 0)] {
-            let url = url.parse().unwrap();
-            assert_eq!(variable_warnings(&url, &|_| Some("a.pem".into())).count(), count, "{url}");
-        }
+/// Also before the options `hostaddr` and `host` have replaced the hosts.
+fn has_only_sockets(url: &StoreUrl) -> bool {
+    match url.option("hostaddr").or(url.option("host")) {
+        Some(hosts) => hosts.split(',').all(|host| host.starts_with('/')),
+        None => url.hosts.iter().all(|(host, _)| host.starts_with('/')),
     }
 }

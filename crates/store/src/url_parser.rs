@@ -16,7 +16,7 @@ use percent_encoding::percent_decode_str;
 use self::translation::{add_libpq_variables, translate_options};
 use crate::encryption::Encryption;
 use crate::redaction::shown_value;
-use crate::tls_demands::{Environment, variable};
+use crate::tls_demands::{Environment, reject_unmet, variable};
 use crate::url_aliases::{TLS_SCHEMES, driver_of_scheme};
 use crate::{BadUrl, DATABASE_DRIVERS, DRIVERS, StoreUrl, find_driver};
 
@@ -88,7 +88,7 @@ fn translate(
         url.path = url.options.remove("path").unwrap_or(url.path);
         replace_hosts(&mut url)?;
     }
-    Ok(url)
+    reject_unmet(&url, environment).map(|()| url)
 }
 
 fn translate_as_libpq(mut url: StoreUrl, environment: Environment<'_>) -> Result<StoreUrl, BadUrl> {
@@ -98,7 +98,7 @@ fn translate_as_libpq(mut url: StoreUrl, environment: Environment<'_>) -> Result
         let account = whoami::username().unwrap_or_else(|_| defaults.get_username().to_owned());
         add_defaults(&mut url, defaults.get_host(), &account);
     }
-    check_libpq_variables(&url, environment)?;
+    check_port_variable(&url, environment)?;
     url = translate("postgresql", url, environment)?;
     if url.path.is_empty() {
         url.path = url.user.clone().unwrap_or_default();
@@ -106,21 +106,9 @@ fn translate_as_libpq(mut url: StoreUrl, environment: Environment<'_>) -> Result
     Ok(url)
 }
 
-/// Names the variable if an invalid option has come from one: the user would not find the mistake in the URL.
-fn check_libpq_variables(url: &StoreUrl, environment: Environment<'_>) -> Result<(), BadUrl> {
-    let used_value = |name: &str, option: &str| {
-        environment(name).filter(|value| url.option(option) == Some(value.as_str()))
-    };
-    if let Some(mode) = used_value("PGSSLMODE", "sslmode")
-        && Encryption::parse(&mode).is_none()
-    {
-        let why = format!(
-            "comes from the variable PGSSLMODE, which must be `disable`, `allow`, `prefer`, \
-             `require`, `verify-ca` or `verify-full`, not `{mode:.40}`"
-        );
-        return Err(BadUrl::Part { part: "the TLS mode", why });
-    }
-    if let Some(ports) = used_value("PGPORT", "port")
+/// Names the variable if an invalid port has come from it: the user would not find the mistake in the URL.
+fn check_port_variable(url: &StoreUrl, environment: Environment<'_>) -> Result<(), BadUrl> {
+    if let Some(ports) = environment("PGPORT").filter(|ports| url.option("port") == Some(ports))
         && ports.split(',').any(|port| read_port(port).is_err())
     {
         let why = format!(

@@ -11,7 +11,7 @@ const TLS_REQUEST_BYTES: usize = 8;
 
 pub(crate) async fn connect_to_postgres() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("postgres://user@{}/db?sslmode=verify-ca", listener.local_addr().unwrap());
+    let url = format!("postgres://user@{}/db?sslmode=verify-full", listener.local_addr().unwrap());
     let database = async {
         let (mut client, _) = listener.accept().await.unwrap();
         client.read_exact(&mut [0; TLS_REQUEST_BYTES]).await.unwrap();

@@ -82,11 +82,16 @@ impl Client {
             let done = self.tenure(GUARD, case);
             let shown = done.stderr.split_whitespace().last().unwrap_or_default();
             let url = shown.replace('@', &format!(":{}@", self.password));
+            let unset = done.stderr.split("unset ").skip(1).filter_map(|it| it.split(' ').next());
+            let mut again = self.command(TENURE, case);
+            for name in unset {
+                again.env_remove(name);
+            }
             let is_right = done.code == status
                 && !done.stderr.contains(&self.password)
                 && url.starts_with(&self.url)
                 && url.contains(kept)
-                && self.tenure(&format!("{GUARD} --url {url}"), case).code == 0;
+                && run(again.args(GUARD.split(' ')).args(["--url", &url])).code == 0;
             (is_right, done)
         });
     }
@@ -110,26 +115,46 @@ fn assert_all(cases: &str, check: impl Fn(&str) -> (bool, Done)) {
 }
 
 #[test]
-fn variable_that_demands_more_is_reported() {
+fn variable_that_demands_more_is_followed_or_refused() {
     let client = Client::of(&PLAIN);
-    let assert_reported = |arguments, cases| {
-        assert_all(cases, |case| {
+    let followed = "? PGSSLMODE=require
+        ?sslmode=prefer&sslrootcert=ca.pem PGSSLMODE=verify-full
+        ?sslmode=prefer PGCHANNELBINDING=require
+        ? PGREQUIRESSL=1
+        ? PGSSLROOTCERT=system
+        ? PGSSLNEGOTIATION=direct";
+    let refused = "?tls=off PGSSLMODE=require
+        ? PGSSLMODE=verify-ca
+        ? PGSSLMODE=verify-ful
+        ? PGGSSENCMODE=require
+        ? PGREQUIREAUTH=gss
+        ? PGSSLCERTMODE=require
+        ? PGSSLMINPROTOCOLVERSION=TLSv1.3";
+    for arguments in [ROW_LOCKS, GUARD] {
+        assert_all(followed, |case| {
             let done = client.tenure(arguments, case);
-            let mut names = case.split(' ').skip(1).map(|it| it.split_once('=').unwrap().0);
-            (done.code == 0 && names.all(|name| done.stderr.contains(name)), done)
+            (done.code == 69 && done.stderr.contains("does not support TLS"), done)
         });
-    };
-    let cases = "?sslrootcert=ca.pem PGSSLMODE=verify-full
-        ?sslmode=prefer PGCHANNELBINDING=require PGREQUIRESSL=1
-        ? PGSSLMODE=verify-ful PGSSLROOTCERT=system PGGSSENCMODE=require PGREQUIREAUTH=gss
-        ? PGSERVICE=app PGSSLMINPROTOCOLVERSION=TLSv1.3";
-    assert_reported("ls", cases);
-    let said = client.tenure(ROW_LOCKS, "?sslrootcert=ca.pem PGSSLMODE=require").stderr;
-    assert!(said.contains("PGSSLMODE"), "{said}");
-    assert_reported(GUARD, "? PGSERVICE=app PGSSLCERTMODE=require PGSSLNEGOTIATION=direct");
+    }
+    for arguments in ["ls", ROW_LOCKS, GUARD] {
+        assert_all(refused, |case| {
+            let done = client.tenure(arguments, case);
+            let name = case.split([' ', '=']).find(|word| word.starts_with("PG")).unwrap();
+            (done.code == 64 && done.stderr.contains(name), done)
+        });
+    }
+    assert_eq!(client.tenure("ls", "? PGSERVICE=app").code, 64);
     assert!(client.tenure(GUARD, "?encrypt=true").stderr.contains("`encrypt`"));
     let idle = "?tls=off PGSSLMODE=prefer PGGSSENCMODE=disable PGREQUIRESSL=0 PGSSLCRL=ca.pem";
     assert_eq!(client.tenure("lock a -- true", idle).stderr, "");
+}
+
+#[test]
+fn address_in_a_variable_does_not_replace_the_host_of_the_url() {
+    let mut client = Client::of(&PLAIN);
+    client.url = client.url.replace("127.0.0.1", "localhost");
+    let done = client.tenure("lock a --connect-timeout 2s -- true", "? PGHOSTADDR=127.0.0.2");
+    assert_eq!(done.code, 0, "{}", done.stderr);
 }
 
 #[test]
@@ -174,8 +199,8 @@ fn private_certificate_is_verified_only_on_demand() {
     client.assert_guard_accepts_as_psql(
         "?ssl=true
         ?ssl=true PGSSLMODE=disable
-        ?sslmode=require&sslrootcert=missing
-        ?sslmode=require PGSSLROOTCERT=missing
+        ?sslmode=require&sslrootcert=ca.pem
+        ? PGSSLMODE=verify-full PGSSLROOTCERT=ca.pem
         ?sslcert=good.pem PGSSLKEY=key.pem
         ?sslmode=verify-full&sslrootcert=ca.pem&sslcrl=missing",
     );
@@ -184,14 +209,18 @@ fn private_certificate_is_verified_only_on_demand() {
         ?ssl=true PGSSLROOTCERT=client.pem";
     client.assert_guard_shows_url(69, "tls=require", cases);
     client.assert_guard_shows_url(64, "tls=on", "?sslmode=verify-full&sslrootcert=ca.pem&sslcrl=.");
-    assert_eq!(client.tenure(GUARD, "?sslmode=verify-ca&sslrootcert=missing").code, 64);
+    assert_eq!(client.tenure(GUARD, "?sslmode=require&sslrootcert=missing").code, 64);
+    assert_eq!(client.tenure("ls", "?sslmode=verify-ca&sslrootcert=ca.pem").code, 64);
+    assert_eq!(client.tenure("ls", "?ca=ca.pem&tls=on PGSSLMODE=verify-ca").code, 0);
+    assert_eq!(client.tenure(ROW_LOCKS, "? PGSSLMODE=verify-full").code, 69);
     assert_eq!(client.tenure(ROW_LOCKS, "?ssl=true").code, 69);
 
     std::fs::create_dir(client.home.path().join(".postgresql")).unwrap();
     std::fs::write(client.home.path().join(".postgresql/root.crl"), "").unwrap();
-    let said = client.tenure("ls", "?ca=ca.pem PGSSLCRL=ca.pem PGSSLMODE=verify-full").stderr;
-    let reported = ["root.crl", "PGSSLCRL", "PGSSLMODE"].map(|name| said.contains(name));
-    assert_eq!(reported, [true, true, false], "{said}");
+    for (case, source) in [("?ca=ca.pem", "root.crl"), ("?ca=ca.pem PGSSLCRL=ca.pem", "PGSSLCRL")] {
+        let done = client.tenure("ls", case);
+        assert!(done.code == 64 && done.stderr.contains(source), "{}", done.stderr);
+    }
 }
 
 #[test]

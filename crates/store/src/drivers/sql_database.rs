@@ -34,7 +34,7 @@ impl SqlDatabase {
             if let Some(info) = find_driver(&url.driver) {
                 url.allow_options(info.options)?;
             }
-            tls_demands::log_warnings(url);
+            tls_demands::log_unused_authority(url);
             let url = &with_full_paths(url)?;
             let options = SqlOptions::of(url, 1)?;
             let (dialect, executor) = match url.driver.as_str() {

@@ -4,10 +4,10 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
 use super::translation::{LIBPQ_VARIABLES, add_libpq_variables};
 use super::{add_defaults, read_base, read_options, translate, translate_as_libpq};
-use crate::encryption::Encryption::{self, Disabled, Preferred, Required, VerifiedAuthority};
+use crate::encryption::Encryption::{self, Disabled, Preferred, Required, Verified};
 use crate::error::certificate_advice;
 use crate::find_driver;
-use crate::tls_demands::{Environment, is_missing, is_unmet, variable};
+use crate::tls_demands::{Environment, is_missing, is_unmet, of_variables, variable};
 use crate::url::{BadUrl, StoreUrl};
 
 /// Besides those of [`LIBPQ_VARIABLES`], these options of libpq have their default if they are empty.
@@ -34,7 +34,7 @@ impl StoreUrl {
             return Some(explained);
         }
         let fails_unverified =
-            Encryption::of(self) < VerifiedAuthority || error.contains("UnsupportedCertVersion");
+            Encryption::of(self) < Verified || error.contains("UnsupportedCertVersion");
         let (encryption, loss) = if has_no_tls || fails_unverified {
             (Disabled, "encryption")
         } else {
@@ -111,12 +111,7 @@ fn translate_as_psql(
     environment: Environment<'_>,
 ) -> Result<StoreUrl, BadUrl> {
     complete_psql_options(&mut given, environment);
-    let mut url = translate_as_libpq(given.clone(), environment)?;
-    let is_given = |mode| given.options.values().any(|it| Encryption::parse(it) == Some(mode));
-    // The variable can also contain the certificate itself.
-    let authority = url.options.get("ca").cloned().or_else(|| environment("PGSSLROOTCERT"));
-    let is_missing =
-        |file: String| file != "system" && !file.contains("-----") && is_missing(&file);
+    let mut url = translate_as_libpq(given.clone(), &without_overridable(environment))?;
     let is_local = url.hosts.iter().all(|(host, _)| host.starts_with('/'))
         && given.option("tls").is_none()
         && given.option("channel_binding") != Some("require");
@@ -124,14 +119,6 @@ fn translate_as_psql(
         encryption if encryption >= Required && is_local => {
             log_ignored("the setting that requires TLS", "PostgreSQL has no TLS on a Unix socket");
             set_encryption(&mut url, Disabled);
-        }
-        VerifiedAuthority if !is_given(VerifiedAuthority) && authority.is_some_and(is_missing) => {
-            log_ignored(
-                "the CA certificate file",
-                "it does not exist, so any certificate is accepted",
-            );
-            url.options.remove("ca");
-            set_encryption(&mut url, Required);
         }
         Preferred if given.option("sslmode") == Some("allow") => {
             url.options.insert("tls".into(), "allow".into());
@@ -144,6 +131,11 @@ fn translate_as_psql(
         url.options.extend(environment(name).map(|file| (option.into(), file)));
     }
     Ok(url)
+}
+
+/// The environment without the variables that have become options, which a guard's URL can override.
+fn without_overridable(environment: Environment<'_>) -> impl Fn(&str) -> Option<String> {
+    move |name| environment(name).filter(|_| LIBPQ_VARIABLES.iter().all(|(it, _)| *it != name))
 }
 
 /// Adds the variables, and removes what is empty or overridden.
@@ -168,7 +160,7 @@ fn complete_psql_options(url: &mut StoreUrl, environment: Environment<'_>) {
 /// The drivers read all files before they connect. Other clients read only those that they need.
 fn remove_unused_files(url: &mut StoreUrl) {
     let encryption = Encryption::of(url);
-    if encryption < VerifiedAuthority && url.options.remove("ca").is_some() {
+    if encryption < Verified && url.options.remove("ca").is_some() {
         log_ignored(
             "the CA certificate file",
             "the URL does not ask to verify the server's certificate; set `tls=on` to verify it",
@@ -204,7 +196,10 @@ fn suggest(mut url: StoreUrl, loss: &str, environment: Environment<'_>) -> Strin
     (url.user, url.path) = (url.user.as_deref().map(escape), escape(&url.path));
     let has_password = url.password.is_some() || url.token().is_some();
     let verb = if has_password { "add the password to" } else { "use" };
-    let mut text = format!("To connect without {loss}, {verb} {url}");
+    let demands = of_variables(&url, &without_overridable(environment)).unwrap_or_default();
+    let stricter = demands.into_iter().filter(|(_, demand)| *demand > Encryption::of(&url));
+    let unset: String = stricter.map(|(name, _)| format!("unset {name} and ")).collect();
+    let mut text = format!("To connect without {loss}, {unset}{verb} {url}");
     let shown = url.options.iter().filter(|(name, _)| !name.contains("password"));
     for (index, (name, value)) in shown.enumerate() {
         let separator = if index == 0 { '?' } else { '&' };

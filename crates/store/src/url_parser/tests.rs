@@ -18,7 +18,7 @@ fn urls_of_other_clients_are_translated() {
     let lines = r#"postgresql://u:p@h/d?sslmode=require => postgres://u@h/d tls=require
         postgresql://u@h/d?sslmode=require&channel_binding=require => postgres://u@h/d tls=on
         postgresql://u@h/d?sslmode=verify-full&sslrootcert=system => postgres://u@h/d tls=on
-        postgres://h/d?sslmode=require&sslrootcert=a => postgres://h/d ca=a tls=verify-ca
+        postgres://h/d?sslmode=require&sslrootcert=a => postgres://h/d ca=a tls=on
         postgres://h/d?sslmode=require&ca=a => postgres://h/d ca=a tls=on
         postgres://h/d?sslmode=disable&connect_timeout=3 => postgres://h/d tls=off
         postgresql+asyncpg://u@h?ssl=require => postgres://u@h/u tls=require
@@ -27,7 +27,7 @@ fn urls_of_other_clients_are_translated() {
         mysql://h/d?ssl-mode=REQUIRED => mysql://h/d tls=require
         mysql://h/d?sslaccept=strict => mysql://h/d tls=on
         mysql://h/d?ssl={"rejectUnauthorized":true} => mysql://h/d tls=on
-        mysql+pymysql://h/d?charset=utf8&ssl_ca=a => mysql://h/d ca=a tls=verify-ca
+        mysql+pymysql://h/d?charset=utf8&ssl_ca=a => mysql://h/d ca=a tls=on
         mariadb://u@/d?unix_socket=/run/s => mysql://u@%2Frun%2Fs/d
         rediss://default:p@h:1?db=2&ssl_cert_reqs=required => redis://default@h:1/2 tls=on
         valkey://h => redis://h/
@@ -36,17 +36,18 @@ fn urls_of_other_clients_are_translated() {
 }
 
 #[test]
-fn variables_do_not_change_a_url_with_the_drivers_name_and_a_host() {
+fn variables_only_add_tls_to_a_url_with_the_drivers_name_and_a_host() {
     let variables = "PGHOST=e PGPORT=9 PGUSER=v PGDATABASE=b PGSSLMODE=require";
     let environment = |name: &str| {
         variables.split(' ').find_map(|it| it.strip_prefix(&format!("{name}="))).map(Into::into)
     };
-    let lines = "postgres://h => postgres://h/
-        postgres://h?ca=a => postgres://h/ ca=a
-        postgres://h?ca=a&tls=off => postgres://h/ ca=a tls=off
+    let lines = "postgres://h => postgres://h/ tls=require
+        postgres://h?ca=a => postgres://h/ ca=a tls=on
+        postgres://h?tls=prefer&sslrootcert=a => postgres://h/ ca=a tls=on
+        postgres://%2Frun?tls=off => postgres://%2Frun/ tls=off
         postgres:// => postgres://v@e:9/b tls=require
         postgresql://h => postgres://v@h:9/b tls=require
-        postgresql://u@h:1/d?sslmode=disable => postgres://u@h:1/d tls=off";
+        postgresql://u@h:1/d?sslmode=prefer => postgres://u@h:1/d tls=require";
     assert_meanings(lines, |text| parse_for_store(text, &environment));
     let of_guards = "postgres://h => postgres://v@h:9/b tls=require
         postgres://h?tls=on&x=1&options=-c+a%3D1&options[b]=2#c => postgres://v@h:9/b options=-c a=1 -c b=2 tls=on
@@ -68,6 +69,9 @@ fn a_demand_that_cannot_be_met_is_rejected() {
         "postgres://h?gssencmode=require",
         "postgres://h?channel_binding=required",
         "postgres://h?ssl_min_protocol_version=TLSv1.3",
+        "postgres://h?sslmode=verify-ca&sslrootcert=a",
+        "mysql://h?ssl-mode=VERIFY_CA&ssl-ca=a",
+        "mysql://h?ssl_verify_cert=true",
         "mysql+ssl://h",
         "mysql://h?ssl-ca=a&ca=b",
         "nats://a,tls://b",
@@ -79,7 +83,7 @@ fn a_demand_that_cannot_be_met_is_rejected() {
 }
 
 #[test]
-fn an_invalid_variable_is_named_unless_the_url_overrides_it() {
+fn an_invalid_variable_is_named() {
     for invalid in ["PGSSLMODE", "PGPORT"] {
         let environment = |name: &str| (name == invalid).then(|| "bogus".to_owned());
         let of_store = parse_for_store("postgresql://h", &environment);
@@ -87,7 +91,33 @@ fn an_invalid_variable_is_named_unless_the_url_overrides_it() {
             let said = parsed.unwrap_err().to_string();
             assert!(said.contains(invalid) && said.contains("`bogus`"), "{said}");
         }
-        assert!(parse_for_guard("postgres://h:1?sslmode=require", &environment).is_ok());
+    }
+    let invalid_port = |name: &str| (name == "PGPORT").then(|| "bogus".to_owned());
+    assert!(parse_for_guard("postgres://h:1", &invalid_port).is_ok());
+}
+
+#[test]
+fn a_variable_never_weakens_the_url() {
+    let lines = "postgres://h => postgres://h/
+        postgres://h?ca=a => postgres://h/ ca=a
+        postgresql://u@h?sslmode=require => postgres://u@h/u tls=require";
+    let environment = |name: &str| (name == "PGSSLMODE").then(|| "disable".to_owned());
+    assert_meanings(lines, |text| parse_for_store(text, &environment));
+}
+
+#[test]
+#[cfg(feature = "etcd")]
+fn certificates_in_variables_need_a_url_with_tls() {
+    for (variable, plain, encrypted) in [
+        ("ETCDCTL_CACERT", "etcd://h", "etcd://h?ca=a"),
+        ("ETCDCTL_CERT", "etcd://h?tls=off", "etcd://h?tls=on"),
+        ("NATS_CA", "nats://h", "tls://h"),
+        ("NATS_CERT", "nats://h", "memory:"),
+    ] {
+        let environment = |name: &str| (name == variable).then(|| "a.pem".to_owned());
+        let said = parse_for_store(plain, &environment).unwrap_err().to_string();
+        assert!(said.contains(variable), "{said}");
+        assert!(parse_for_store(encrypted, &environment).is_ok(), "{encrypted}");
     }
 }
 

@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use crate::encryption::{Encryption, has_files};
-use crate::tls_demands::Environment;
+use crate::tls_demands::{self, Environment};
 use crate::url::{BadUrl, StoreUrl};
 use crate::url_aliases::{Meaning, meaning};
 
@@ -44,15 +44,17 @@ pub(super) fn add_libpq_variables(url: &mut StoreUrl, environment: Environment<'
     }
 }
 
-/// Renames the options, and combines all that they and the scheme say about encryption in `tls`. Unknown options stay.
+/// Renames the options, and puts into `tls` the strictest that they, the scheme and the variables say about encryption.
+/// Unknown options stay.
 pub(super) fn translate_options(
     url: &mut StoreUrl,
     of_scheme: Option<Encryption>,
     environment: Environment<'_>,
 ) -> Result<(), BadUrl> {
     let (has_own_mode, has_own_files) = (url.option("tls").is_some(), has_files(url));
+    let of_variables = tls_demands::of_variables(url, environment)?;
     let mut demands = rename_options(url)?;
-    demands.extend(of_scheme);
+    demands.extend(of_scheme.into_iter().chain(of_variables.iter().map(|(_, demand)| *demand)));
     if has_own_files && !has_own_mode {
         if demands.is_empty() {
             return Ok(());
@@ -63,19 +65,39 @@ pub(super) fn translate_options(
     else {
         return Ok(());
     };
+    let variable = of_variables.iter().find(|(_, demand)| *demand == strictest);
     if strictest >= Encryption::Required {
-        if demands.contains(&Encryption::Disabled) {
-            let why = "turns TLS off, but the scheme, another option or an environment variable \
-                requires TLS: remove one of them"
-                .into();
-            return Err(BadUrl::Part { part: "an option", why });
-        }
-        if url.driver == "postgres" && !has_own_mode && find_libpq_authority(url, environment) {
-            strictest = strictest.max(Encryption::VerifiedAuthority);
+        reject_impossible(&demands, strictest, variable.map(|(name, _)| *name))?;
+        let is_of_libpq = url.driver == "postgres" && (!has_own_mode || variable.is_some());
+        if is_of_libpq && find_libpq_authority(url, environment) {
+            strictest = Encryption::Verified;
         }
     }
     url.options.insert("tls".into(), strictest.as_str().into());
     Ok(())
+}
+
+/// An error if a demand for TLS cannot be met. `variable`: where the strictest comes from, if not from the URL.
+fn reject_impossible(
+    demands: &[Encryption],
+    strictest: Encryption,
+    variable: Option<&str>,
+) -> Result<(), BadUrl> {
+    let why = if demands.contains(&Encryption::Disabled) {
+        let other = variable.map_or("the scheme, another option or a variable".into(), |name| {
+            format!("the variable {name}")
+        });
+        format!("turns TLS off, but {other} requires TLS: remove one of them")
+    } else if strictest == Encryption::VerifiedAuthority {
+        let source = variable.map(|name| format!(" (from {name})")).unwrap_or_default();
+        format!(
+            "is `verify-ca`{source}, which would accept any certificate of a public authority: add \
+             `tls=on`, which also checks the name of the host"
+        )
+    } else {
+        return Ok(());
+    };
+    Err(BadUrl::Part { part: "the TLS mode", why })
 }
 
 /// Returns what the options that it removes say about encryption.
@@ -92,7 +114,8 @@ fn rename_options(url: &mut StoreUrl) -> Result<Vec<Encryption>, BadUrl> {
                 continue;
             }
             Some(Meaning::Mode) => {
-                let modes = "`on` or `off`, or for SQL `disable`, `prefer`, `require`, `verify-ca` or `verify-full`";
+                let modes =
+                    "`on` or `off`, or for SQL `disable`, `prefer`, `require` or `verify-full`";
                 let unknown = || wrong(format!("is invalid: `{name}` must be {modes}"));
                 demands.push(Encryption::parse(&value).ok_or_else(unknown)?);
                 continue;
@@ -107,11 +130,12 @@ fn rename_options(url: &mut StoreUrl) -> Result<Vec<Encryption>, BadUrl> {
     Ok(demands)
 }
 
-/// What certificates without a mode mean to the database's own client.
+/// What certificates without a mode mean to the database's own client. Where that checks only the authority, the name
+/// is checked, too.
 fn implied_by_files(url: &StoreUrl) -> Option<Encryption> {
     has_files(url).then(|| match url.driver.as_str() {
         "postgres" => Encryption::Preferred,
-        "mysql" if url.option("ca").is_some() => Encryption::VerifiedAuthority,
+        "mysql" if url.option("ca").is_some() => Encryption::Verified,
         "mysql" => Encryption::Required,
         _ => Encryption::Verified,
     })

@@ -294,13 +294,10 @@ pub(crate) async fn check_tls<D: Database>(server: &D, plain: &D, certificate: &
         assert!(opened.is_err(), "opened with {options}");
     }
     let (encrypted, unencrypted) = (server.new_database(), plain.new_database());
-    let authority = format!("?sslmode=verify-ca&ssl-{}", &trusting[1..]);
-    for (options, is_accepted) in [
-        ("?sslmode=require", true),
-        (&authority, true),
-        ("?sslmode=verify-ca", false),
-        ("?ssl-mode=VERIFY_IDENTITY", false),
-    ] {
+    let authority = format!("?sslmode=verify-full&ssl-{}", &trusting[1..]);
+    for (options, is_accepted) in
+        [("?sslmode=require", true), (&authority, true), ("?ssl-mode=VERIFY_IDENTITY", false)]
+    {
         let opened = tenure_store::open(&url(server, server.port(), &encrypted, options)).await;
         assert_eq!(opened.is_ok(), is_accepted, "{options}: {:?}", opened.err());
         let opened = tenure_store::open(&url(plain, plain.port(), &unencrypted, options)).await;

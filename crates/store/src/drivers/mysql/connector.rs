@@ -33,8 +33,7 @@ impl Host for MySqlHost {
 
     fn new(_: &StoreUrl, settings: &HostSettings<'_>) -> Self {
         let mode = match settings.encryption {
-            Encryption::Verified => MySqlSslMode::VerifyIdentity,
-            Encryption::VerifiedAuthority => MySqlSslMode::VerifyCa,
+            Encryption::Verified | Encryption::VerifiedAuthority => MySqlSslMode::VerifyIdentity,
             Encryption::Required => MySqlSslMode::Required,
             Encryption::Preferred => MySqlSslMode::Preferred,
             Encryption::Disabled => MySqlSslMode::Disabled,

@@ -10,6 +10,7 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use sqlx::error::DatabaseError;
 use sqlx::postgres::{PgConnectOptions, PgConnection, PgSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row, raw_sql};
+use tokio::net::lookup_host;
 
 use super::{login, pooler, statements, warnings};
 use crate::drivers::sql::{
@@ -59,8 +60,7 @@ impl Host for PgHost {
 
     fn new(url: &StoreUrl, settings: &HostSettings<'_>) -> Self {
         let mode = match settings.encryption {
-            Encryption::Verified => PgSslMode::VerifyFull,
-            Encryption::VerifiedAuthority => PgSslMode::VerifyCa,
+            Encryption::Verified | Encryption::VerifiedAuthority => PgSslMode::VerifyFull,
             Encryption::Required => PgSslMode::Require,
             Encryption::Preferred => PgSslMode::Prefer,
             Encryption::Disabled => PgSslMode::Disable,
@@ -79,7 +79,20 @@ impl Host for PgHost {
     }
 
     async fn log_in(&self) -> Result<PgConnection, sqlx::Error> {
-        login::log_in(self.options.clone()).await
+        let options = &self.options;
+        if std::env::var_os("PGHOSTADDR").is_none() || options.get_socket().is_some() {
+            return login::log_in(options.clone()).await;
+        }
+        // The client library would connect to the address in that variable, whatever the URL says. Only another
+        // address overrides it.
+        let mut last = Err(std::io::Error::other("the host has no address").into());
+        for address in lookup_host((options.get_host(), options.get_port())).await? {
+            last = login::log_in(options.clone().hostaddr(address.ip())).await;
+            if !matches!(last, Err(sqlx::Error::Io(_))) {
+                break;
+            }
+        }
+        last
     }
 
     async fn check_role(&self, connection: &mut PgConnection) -> Result<(), ConnectError> {

@@ -10,7 +10,6 @@ use futures::future::select_ok;
 use futures::stream::FuturesUnordered;
 
 use super::pool::{Connect, ConnectError};
-use crate::drivers::crypto_provider;
 use crate::drivers::options::{self, Tls};
 use crate::encryption::Encryption;
 use crate::paths::with_full_paths;
@@ -86,7 +85,7 @@ impl<H: Host> Hosts<H> {
 
 /// A connection without the driver's settings and time limit. Several hosts are tried at once.
 pub(crate) async fn connect_for_guard<H: Host>(url: &StoreUrl) -> sqlx::Result<H::Connection> {
-    tls_demands::log_warnings(url);
+    tls_demands::log_unused_authority(url);
     let connected = connect_to_any::<H>(url).await;
     // With `sslmode=allow`, psql tries both ways.
     if connected.is_ok() || url.option("tls") != Some("allow") {
@@ -132,10 +131,6 @@ fn read_hosts<H: Host>(url: &StoreUrl) -> Result<Arc<[H]>, BadUrl> {
             None => (Encryption::Preferred, Tls::default()),
         },
     };
-    // In all other modes, sqlx names its provider.
-    if matches!(encryption, Encryption::VerifiedAuthority) {
-        crypto_provider::install_default();
-    }
     let hosts = url.hosts.iter().map(|(name, port)| {
         let settings = HostSettings {
             host: name,
