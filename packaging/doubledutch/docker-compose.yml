@@ -3,7 +3,7 @@
 services:
   dd_server:
     build: .
-    image: tenure:0.7.0          # after `docker load` of a release, leave out --build
+    image: tenure:0.8.0          # after `docker load` of a release, leave out --build
     pull_policy: never
     command: ["8000"]            # the port comes first, always; see docs/reference/doubledutch.md for the letters after it
     ports:

@@ -30,7 +30,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: registry.example.org/tenure:0.7.0
+              image: registry.example.org/tenure:0.8.0
               command: [tenure, once, tenure-backup, --schedule, *schedule, --time-zone, *zone, --retries=2, --]
               args: [tenure, cluster, backup, --overwrite, /backup/tenure.backup]
               env:

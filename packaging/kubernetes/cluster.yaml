@@ -114,7 +114,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: tenure }
       containers:
         - name: tenure
-          image: registry.example.org/tenure:0.7.0
+          image: registry.example.org/tenure:0.8.0
           args:
             - serve
             - --listen=0.0.0.0:7420

@@ -23,7 +23,7 @@ spec:
     seccompProfile: { type: RuntimeDefault }
   containers:
     - name: restore
-      image: registry.example.org/tenure:0.7.0
+      image: registry.example.org/tenure:0.8.0
       # The image has no `sleep`. An empty server that no client can reach keeps the pod running.
       args: [serve, "--listen=127.0.0.1:7420", --data=/idle/log]
       securityContext:

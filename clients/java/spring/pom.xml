@@ -4,7 +4,7 @@
 
   <groupId>tenure</groupId>
   <artifactId>tenure-spring</artifactId>
-  <version>0.7.0</version>
+  <version>0.8.0</version>
   <name>Tenure for Spring</name>
   <description>Tenure in Spring Boot, ShedLock and Spring Integration.</description>
   <url>https://tenure.invalid/repository</url>
@@ -95,24 +95,6 @@
       <plugin>
         <artifactId>maven-resources-plugin</artifactId>
         <version>3.5.0</version>
-        <executions>
-          <execution>
-            <id>relocations</id>
-            <phase>verify</phase>
-            <goals>
-              <goal>copy-resources</goal>
-            </goals>
-            <configuration>
-              <outputDirectory>${project.build.directory}/relocations</outputDirectory>
-              <resources>
-                <resource>
-                  <directory>../src/relocations</directory>
-                  <filtering>true</filtering>
-                </resource>
-              </resources>
-            </configuration>
-          </execution>
-        </executions>
       </plugin>
       <plugin>
         <artifactId>maven-compiler-plugin</artifactId>
@@ -146,75 +128,6 @@
       <plugin>
         <artifactId>maven-install-plugin</artifactId>
         <version>3.2.0</version>
-        <!-- A program that names an earlier version gets this one. -->
-        <executions>
-          <execution>
-            <id>relocate-0.1.0</id>
-            <phase>install</phase>
-            <goals>
-              <goal>install-file</goal>
-            </goals>
-            <configuration>
-              <file>${project.build.directory}/relocations/0.1.0.pom</file>
-              <pomFile>${project.build.directory}/relocations/0.1.0.pom</pomFile>
-            </configuration>
-          </execution>
-          <execution>
-            <id>relocate-0.2.0</id>
-            <phase>install</phase>
-            <goals>
-              <goal>install-file</goal>
-            </goals>
-            <configuration>
-              <file>${project.build.directory}/relocations/0.2.0.pom</file>
-              <pomFile>${project.build.directory}/relocations/0.2.0.pom</pomFile>
-            </configuration>
-          </execution>
-          <execution>
-            <id>relocate-0.3.0</id>
-            <phase>install</phase>
-            <goals>
-              <goal>install-file</goal>
-            </goals>
-            <configuration>
-              <file>${project.build.directory}/relocations/0.3.0.pom</file>
-              <pomFile>${project.build.directory}/relocations/0.3.0.pom</pomFile>
-            </configuration>
-          </execution>
-          <execution>
-            <id>relocate-0.4.0</id>
-            <phase>install</phase>
-            <goals>
-              <goal>install-file</goal>
-            </goals>
-            <configuration>
-              <file>${project.build.directory}/relocations/0.4.0.pom</file>
-              <pomFile>${project.build.directory}/relocations/0.4.0.pom</pomFile>
-            </configuration>
-          </execution>
-          <execution>
-            <id>relocate-0.5.0</id>
-            <phase>install</phase>
-            <goals>
-              <goal>install-file</goal>
-            </goals>
-            <configuration>
-              <file>${project.build.directory}/relocations/0.5.0.pom</file>
-              <pomFile>${project.build.directory}/relocations/0.5.0.pom</pomFile>
-            </configuration>
-          </execution>
-          <execution>
-            <id>relocate-0.6.0</id>
-            <phase>install</phase>
-            <goals>
-              <goal>install-file</goal>
-            </goals>
-            <configuration>
-              <file>${project.build.directory}/relocations/0.6.0.pom</file>
-              <pomFile>${project.build.directory}/relocations/0.6.0.pom</pomFile>
-            </configuration>
-          </execution>
-        </executions>
       </plugin>
       <plugin>
         <artifactId>maven-source-plugin</artifactId>

@@ -18,7 +18,7 @@ import javax.net.ssl.SSLContext;
  * is the only way to new connections, and it also replaces a client whose thread has died of an error.
  */
 final class Transport implements Channel {
-    private static final String USER_AGENT = "tenure-java/0.7.0";
+    private static final String USER_AGENT = "tenure-java/0.8.0";
     /** Below the limit of an attempt, so that a request without a connection is known as not executed. */
     static final Duration CONNECT_TIME_MAX = Duration.ofSeconds(4);
 
