@@ -42,7 +42,9 @@ def test_new_container_finds_the_locks_in_the_volume(image: str) -> None:
     run("docker", "exec", "tenure", "tenure", "acquire", "lasting", "--ttl=1h")
     assert get("http://127.0.0.1:7420/readyz")[0] == 200
     log = attempt("docker", "logs", "tenure")
-    assert Path("/var/lib/docker/volumes/tenure/_data/api-key").read_text().strip() in log.stdout + log.stderr
+    key = Path("/var/lib/docker/volumes/tenure/_data/api-key").read_text()
+    assert Path("api-key").read_text() == key
+    assert key.strip() not in log.stdout + log.stderr
     run("docker", "stop", "tenure")
     assert run("docker", "wait", "tenure") == "0"
     second = start("--volume=tenure:/data", "--env=TENURE_INSECURE=1", image)

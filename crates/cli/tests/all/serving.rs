@@ -53,6 +53,21 @@ fn suggested_command_works_in_any_directory() {
 }
 
 #[test]
+fn first_key_is_printed_only_on_a_terminal() {
+    let home = tempfile::tempdir().unwrap();
+    for (data, pipe, is_printed) in [("shown", "", true), ("hidden", "| cat", false)] {
+        let line = format!("exec {TENURE} serve --listen 127.0.0.1:0 --data {data} {pipe}");
+        let mut server = on_terminal(home.path(), &line);
+        let lines = greeting(&mut server).concat();
+        let key = std::fs::read_to_string(home.path().join(data).join("api-key")).unwrap();
+        assert_eq!(lines.contains(key.trim()), is_printed, "{lines}");
+        assert!(lines.contains(&format!("{data}/api-key")), "{lines}");
+        server.write("\u{3}");
+        server.end();
+    }
+}
+
+#[test]
 fn suggested_command_works_with_tls() {
     let home = tempfile::tempdir().unwrap();
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap();

@@ -1,6 +1,6 @@
 //! The text that a server prints when it has started.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
 
@@ -58,7 +58,8 @@ fn text(config: &Config, service: &Service) -> String {
         text += &format!("warning: {warning}\n");
     }
     if let Some(Secret { text: key, file: Some(file), new }) = service.secret() {
-        text += &match new {
+        // Other output is usually stored, as in the log of a container.
+        text += &match *new && io::stdout().is_terminal() {
             true => format!("API key {key} (made now, kept in {})\n", file.display()),
             false => format!("API key in {}\n", file.display()),
         };
