@@ -14,7 +14,8 @@ const BEFORE_NPM_VERSION: &str = "\"tenure\",\n  \"version\": \"";
 
 const FORMATS: &str = "crates/core/src/stored/format.rs";
 /// The versions that have brought a new format version, each with the highest that it knows. A line never changes.
-const NEW_FORMATS: &[([u32; 3], u64)] = &[([0, 1, 0], 8), ([0, 2, 0], 9), ([0, 3, 0], 10)];
+const NEW_FORMATS: &[([u32; 3], u64)] =
+    &[([0, 1, 0], 8), ([0, 2, 0], 9), ([0, 3, 0], 10), ([0, 8, 0], 11)];
 
 /// The beginning of a path, and the text before each version in those files.
 const PLACES: &[(&str, &str)] = &[

@@ -43,7 +43,7 @@ use crate::id::{Revision, TicketId, Token, lease_key};
 use crate::limits;
 use crate::stored::format::FormatVersion;
 use crate::text::{KeyName, LockName, Reason};
-use crate::time::Time;
+use crate::time::{Time, WallTime};
 use checks::{RuleResult, invalid};
 use state::extensions::Extensions;
 use state::lock::Lock;
@@ -89,6 +89,7 @@ impl Machine {
     ///
     /// Machine time never goes back: a batch with an earlier time takes effect at the current machine time.
     pub fn apply(&mut self, batch: &Batch) -> Applied {
+        self.date_keys_before(batch);
         self.state.now = self.state.now.max(batch.now);
         self.state.wall = batch.wall;
         self.process_deadlines();
@@ -146,6 +147,11 @@ impl Machine {
         self.state.now
     }
 
+    /// The date of the last batch.
+    pub fn wall(&self) -> WallTime {
+        self.state.wall
+    }
+
     /// The revision of the last change.
     pub fn revision(&self) -> Revision {
         Revision(self.state.revision)
@@ -160,7 +166,7 @@ impl Machine {
     pub fn is_unused(&self) -> bool {
         (self.state.epoch, self.state.grants) == (0, 0)
             && self.stats().rows == 0
-            && self.keys().is_empty()
+            && self.state.keys.is_empty()
             && self.extensions.jobs.is_empty()
     }
 

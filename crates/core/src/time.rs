@@ -41,7 +41,7 @@ impl std::ops::Add<Duration> for Time {
     }
 }
 
-/// Wall-clock time in milliseconds since 1970. Only the rules of jobs and of delayed releases read it.
+/// Wall-clock time in milliseconds since 1970. Only the rules of jobs and of delayed releases, and the view of API keys, read it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WallTime(pub u64);
 

@@ -188,7 +188,9 @@ fn decode<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a [u8], RestoreError> {
 fn raise_epoch(machine: &mut Machine, epoch: Option<u64>) -> Result<(), RestoreError> {
     let of = machine.epoch();
     let epoch = epoch.unwrap_or(of + 1);
-    let applied = machine.apply(&Batch::at(machine.now(), vec![Command::RaiseEpoch { epoch }]));
+    // With the date of the backup, from which the expiry of its API keys counts.
+    let commands = vec![Command::RaiseEpoch { epoch }];
+    let applied = machine.apply(&Batch { now: machine.now(), wall: machine.wall(), commands });
     if applied.answers == [Answer::Done] { Ok(()) } else { Err(RestoreError::Epoch { of }) }
 }
 

@@ -1,5 +1,7 @@
 //! Commands for operators.
 
+use std::time::{Duration, SystemTime};
+
 use crate::server::{Process, Server, eventually, run, run_with_input};
 use crate::terminal::on_terminal;
 
@@ -371,4 +373,53 @@ fn usage_errors_have_the_common_prefix() {
     let done = run(&mut server.tenure(["who", "a", "b"]));
     assert_eq!(done.code, 64);
     assert!(done.stderr.starts_with("tenure: unexpected argument 'b' found\n"), "{}", done.stderr);
+}
+
+#[test]
+fn key_gets_no_secret_that_outlives_it() {
+    let server = Server::start();
+    server.stdout_of(&["keys", "add", "lasting", "--role", "lock"]);
+    let guest =
+        server.stdout_of(&["keys", "add", "guest", "--role", "operator", "--expires", "1h"]);
+    let keys = |arguments: &str| {
+        run(server.tenure(["keys"]).args(arguments.split(' ')).env("TENURE_API_KEY", guest.trim()))
+    };
+    for arguments in [
+        "add a --role lock",
+        "add a --role lock --expires 2h",
+        "rotate lasting",
+        "rotate guest --expires 2h",
+    ] {
+        let done = keys(arguments);
+        assert!(
+            done.code == 64 && done.stderr.contains("own key expires"),
+            "{arguments}: {}",
+            done.stderr
+        );
+    }
+    for arguments in ["add a --role lock --expires 30m", "rotate a", "rotate guest"] {
+        assert_eq!(keys(arguments).code, 0, "{arguments}");
+    }
+}
+
+#[test]
+fn key_and_old_secret_expire_across_an_outage_and_a_restore() {
+    let mut server = Server::start_with_shared_key();
+    let keys = |arguments: &str| {
+        run(server.tenure(["keys"]).args(arguments.split(' '))).stdout.trim().to_owned()
+    };
+    let secrets = [
+        keys("add short --role read --expires 1h"),
+        keys("add long --role read --expires 3h"),
+        keys("rotate long --overlap 1h"),
+    ];
+    server.stdout_of(&["cluster", "backup", "backup"]);
+    server.stdout_of(&["cluster", "restore", "backup", "--data", "restored"]);
+    server.set_date(SystemTime::now() + Duration::from_secs(2 * 3600));
+    for data in ["data", "restored"] {
+        server.process.set_flag("--data", data);
+        server.kill_and_start_again();
+        let status = |key| run(server.tenure(["ls"]).env("TENURE_API_KEY", key)).code;
+        assert_eq!(secrets.each_ref().map(status), [77, 77, 0], "{data}");
+    }
 }

@@ -38,8 +38,10 @@ impl FormatVersion {
     pub const TRANSACTIONS: Self = FormatVersion(10);
     /// Adds [`Attributes::opens_at`](crate::Attributes::opens_at).
     pub const DATED_DELAYS: Self = FormatVersion(10);
+    /// Adds the dates by which API keys expire.
+    pub const KEY_DATES: Self = FormatVersion(11);
     /// The highest version that this program knows.
-    pub const LATEST: Self = Self::TRANSACTIONS;
+    pub const LATEST: Self = Self::KEY_DATES;
 
     /// The lowest version of the record of a lock. It stores no commands, so all versions without sections are the same for it.
     pub const FIRST_OF_RECORDS: Self = Self::END_DELAY;

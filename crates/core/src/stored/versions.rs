@@ -13,6 +13,7 @@
 //! | 9 | [`can_hand_over`](crate::Amend::can_hand_over), [`receipt`](crate::Release::receipt), details without [`Attributes::redis_value`] | receipts | no limit applies to the Redis port's own row and sessions |
 //! | 9 | [`Attributes::is_of_once`], [`JobAction::Forget`], [`if_token`](crate::Convert::if_token) | | |
 //! | 10 | [`Command::Transaction`], [`Attributes::opens_at`] | | |
+//! | 11 | | the dates of API keys | |
 
 use std::time::Duration;
 

@@ -112,7 +112,7 @@ fn read_everything(machine: &Machine) {
     machine.sessions(None, usize::MAX);
     machine.stats();
     machine.grants();
-    machine.keys();
+    machine.keys(machine.wall());
 }
 
 /// R1: there is no other holder beside an exclusive one, and the permits in use never exceed the total.

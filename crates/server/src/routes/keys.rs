@@ -69,6 +69,7 @@ pub(super) async fn make(mut call: Call) -> Result<Response, Error> {
     }
     let secret = secret()?;
     let record = record(&caller, request, &secret)?;
+    reject_outliving(&call, &caller, &stored, record.expires_in)?;
     let warning = empty_prefix_warning(&name, &record.prefixes);
     put(&call, &caller, record).await?;
     tracing::info!(event = "key_made", key = %name, by = %caller.name);
@@ -121,7 +122,7 @@ fn record(caller: &Identity, request: KeyRequest, secret: &str) -> Result<KeyRec
 pub(super) async fn remove(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Operator)?;
     call.no_query()?;
-    let key = governed(&call, &caller).await?;
+    let key = governed(&call, &caller, &call.app.backend.keys().await?)?;
     let command = Command::RemoveKey { name: key.name.clone(), by: caller.name.clone() };
     settled(&call, &caller, call.app.backend.submit(command).await?)?;
     call.app.refresh_keys().await;
@@ -139,8 +140,10 @@ pub(super) async fn rotate(mut call: Call) -> Result<Response, Error> {
     let request: KeyRotation = call.read().await?;
     let overlap = duration_within("overlap", request.overlap, Duration::ZERO, limits::TTL_MAX)?;
     let expires = duration_within("expires", request.expires, limits::TTL_MIN, limits::TTL_MAX)?;
-    let key = governed(&call, &caller).await?;
+    let stored = call.app.backend.keys().await?;
+    let key = governed(&call, &caller, &stored)?;
     let expires_in = expires.or(key.expires_in);
+    reject_outliving(&call, &caller, &stored, expires_in)?;
     let secret = secret()?;
     let good_for = overlap.filter(|overlap| !overlap.is_zero());
     let old = good_for.map(|good_for| OldSecret { sha256: key.sha256, good_for });
@@ -165,15 +168,34 @@ fn settled(call: &Call, caller: &Identity, reply: Reply) -> Result<(), Error> {
     }
 }
 
-async fn find(call: &Call, name: &KeyName) -> Result<Option<KeyRecord>, Error> {
-    let keys = call.app.backend.keys().await?;
-    Ok(keys.into_iter().find(|key| key.name == *name))
+/// An error if the caller would get a secret that is valid for longer than its own key.
+fn reject_outliving(
+    call: &Call,
+    caller: &Identity,
+    stored: &[KeyRecord],
+    expires_in: Option<Duration>,
+) -> Result<(), Error> {
+    if call.app.keys.is_fixed(&caller.name) {
+        return Ok(());
+    }
+    let own = stored.iter().find(|key| key.name == caller.name);
+    match own.map_or(Some(Duration::ZERO), |own| own.expires_in) {
+        Some(left) if expires_in.is_none_or(|span| span > left) => {
+            let detail = format!(
+                "`expires` must be at most {}s, because your own key expires then: for a longer time, use a key \
+                 that does not expire",
+                left.as_secs()
+            );
+            Err(Error::field("expires", BadReason::Range, detail))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// The key in the path, if the caller may manage it.
-async fn governed(call: &Call, caller: &Identity) -> Result<KeyRecord, Error> {
+fn governed(call: &Call, caller: &Identity, stored: &[KeyRecord]) -> Result<KeyRecord, Error> {
     let name = KeyName::new(call.name(0, "name")?).map_err(|why| Error::text("name", &why))?;
-    let key = find(call, &name).await?;
+    let key = stored.iter().find(|key| key.name == name).cloned();
     // The answer does not reveal whether a key of another team exists.
     governs(caller, key.as_ref().map_or(&[], |key| &key.prefixes)).map_err(|forbidden| {
         let mut error = Error::from(forbidden);

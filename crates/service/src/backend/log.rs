@@ -2,7 +2,7 @@
 
 use std::ops::{Bound, Range};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -236,7 +236,7 @@ impl Backend for Log {
     }
 
     fn keys(&self) -> BackendFuture<'_, Vec<KeyRecord>> {
-        Box::pin(self.read(|machine| machine.keys()))
+        Box::pin(self.read(|machine| machine.keys(WallTime::of(SystemTime::now()))))
     }
 
     fn row<'a>(&'a self, name: &'a RowName) -> BackendFuture<'a, Option<RowView>> {

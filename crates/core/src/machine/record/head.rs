@@ -47,6 +47,7 @@ impl RecordHead {
                 jobs: extensions.jobs.clone(),
                 receipts: extensions.receipts.clone(),
                 unknown: extensions.unknown.clone(),
+                key_dates: Default::default(),
                 ..*extensions
             },
         }

@@ -9,8 +9,8 @@ use crate::attributes::Attributes;
 use crate::id::{TicketId, Token};
 use crate::job::Job;
 use crate::sections::sections;
-use crate::text::LockName;
-use crate::time::Time;
+use crate::text::{KeyName, LockName};
+use crate::time::{Time, WallTime};
 
 sections! {
     /// The part of the state that can gain fields.
@@ -26,5 +26,7 @@ sections! {
         6 => periods_end: Time,
         // 7 has the API keys of history entries: see `stored/state.rs`.
         8 => receipts: Receipts,
+        /// For each API key with a deadline: machine time and date at one moment, from which the deadline's date follows.
+        9 => key_dates: BTreeMap<KeyName, (Time, WallTime)>,
     }
 }

@@ -80,7 +80,8 @@ impl Views {
             job_locks: job_locks.into_iter().map(|lock| lock.name).collect(),
             jobs: jobs.collect(),
             tables: tables.collect(),
-            keys: machine.keys(),
+            // The model has no dates of keys.
+            keys: machine.keys(WallTime::default()),
             usage: key_names().map(|key| machine.usage(&key)),
             receipts: receipts().map(|it| machine.has_receipt(it)),
             format: machine.format(),

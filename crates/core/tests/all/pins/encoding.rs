@@ -46,7 +46,7 @@ pub(super) fn views(machine: &Machine, date: WallTime) -> Vec<u8> {
     let owners = participants.filter_map(|it| Some((it.ticket.owner_hash()?, it.is_standby)));
     let standby = each(&Vec::from_iter(owners), |(owner, is_standby)| encode!(owner, is_standby));
     let times = (machine.next_deadline(), machine.oldest_wait());
-    encode!(locks, job_locks, jobs, standby, times, machine.format(), machine.keys())
+    encode!(locks, job_locks, jobs, standby, times, machine.format(), machine.keys(machine.wall()))
 }
 
 fn each<T>(items: &[T], encode: impl Fn(&T) -> Vec<u8>) -> Vec<u8> {
