@@ -10,7 +10,7 @@ use crate::{Outcome, once, pins};
 pub(super) const SUITE: &str = "testing/compatibility";
 
 /// The last release.
-pub(super) const RELEASE: &str = "5f54d625275413b23abdd643304da280aa7dd142";
+pub(super) const RELEASE: &str = "7137d38f08c4e3b219d027a24d0a432ea48da1e0";
 /// The last release with format version 9.
 pub(super) const FORMAT_9_RELEASE: &str = "d57079c4fec183e86dd9b646fe7ef7aa994ab3f3";
 /// The last release with format version 8.

@@ -11,6 +11,19 @@ pub(super) const UNSHARED_ACQUIRES: &str = r#"/one.lock.*"b\/{lock}"/s/\.acquire
 pub(super) const AWAIT_STOP: &str = "find testing -name cluster.py -exec sed -i \
     's/self.process.send_signal(signal.SIGSTOP)/&; os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WNOWAIT)/' {} +";
 
+/// Python tests that expect a secret to leave its place: a file's key at another server, or an exception's text as a reason.
+pub(super) const LEAKING_PYTHON_TESTS: [&str; 2] = [
+    "tests/test_settings.py::test_caller_comes_before_variables_and_files",
+    "tests/test_tables.py::test_failed_operation_leaves_its_reason",
+];
+
+/// A pattern for the Go tests that expect the text of a job's error at the server.
+pub(super) const LEAKING_GO_TESTS: &str =
+    "^TestScheduledJobIsRetriedSkippedAndRerun$|^TestLongPasswordInAnErrorIsNotStored$";
+
+/// A script for `sed -E`. It skips the TypeScript tests that expect the same.
+pub(super) const LEAKING_TYPESCRIPT_TESTS: &str = r#"/^test\("(start and finish are repeated|failure is stored without a long password)/s/test/test.skip/"#;
+
 /// Python tests of the early build that do not apply, each with the reason.
 pub(super) const EARLY_PYTHON_TESTS: &[(&str, &str)] = &[
     (
@@ -39,7 +52,7 @@ pub(super) const EARLY_PYTHON_TESTS: &[(&str, &str)] = &[
     ),
     (
         "tests/test_runs.py::test_run_is_stopped_at_the_exit",
-        "it expects a job to block a plain lock between runs: see docs/reference/versions.md",
+        "it expects a job to block a plain lock between runs: see CHANGELOG.md",
     ),
 ];
 const FREES_UNDER_WORK: &str = "it expects the release of a lock whose work still runs";

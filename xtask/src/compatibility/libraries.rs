@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::baseline::{Baseline, EARLY_BUILD, RELEASE, read};
-use super::deselected::{EARLY_PYTHON_TESTS, REFUSED_PREFIX, UNSHARED_ACQUIRES};
+use super::deselected::{
+    EARLY_PYTHON_TESTS, LEAKING_GO_TESTS, LEAKING_PYTHON_TESTS, LEAKING_TYPESCRIPT_TESTS,
+    REFUSED_PREFIX, UNSHARED_ACQUIRES,
+};
 use super::{Extent, install_suite};
 use crate::step::{
     at, git, list_files, program_path, read_output, remove_directory, run_command, shell,
@@ -62,6 +65,7 @@ pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<Pat
 pub(super) fn test_python(baseline: &Baseline, extent: Extent) -> Outcome {
     let package = with_present_library(baseline, &PYTHON)?;
     let mut pytest = install_suite(baseline)?.module(&["pytest"]);
+    pytest.args(LEAKING_PYTHON_TESTS.map(|test| format!("--deselect={test}")));
     if extent == Extent::Quick {
         pytest.args(SLOW_PYTHON_TESTS.map(|name| format!("--ignore-glob=*/test_{name}.py")));
         pytest.args(["--numprocesses=6", "-k", "not ten_thousand"]);
@@ -80,10 +84,9 @@ pub(super) fn test_python(baseline: &Baseline, extent: Extent) -> Outcome {
 pub(super) fn test_go(baseline: &Baseline, extent: Extent) -> Outcome {
     let mut go = Command::new("go");
     go.args(["test", "-vet=off", "-count=1", "-parallel=8"]).env("GOFLAGS", "-buildvcs=false");
-    if extent == Extent::Quick {
-        // They install the module.
-        go.arg("-skip=^TestPage");
-    }
+    // The tests of the page install the module.
+    let slow = if extent == Extent::Quick { "|^TestPage" } else { "" };
+    go.arg(format!("-skip={LEAKING_GO_TESTS}{slow}"));
     go.args([".", "./tenuretest"]);
     run_in(&with_present_library(baseline, &GO)?, go)
 }
@@ -91,6 +94,9 @@ pub(super) fn test_go(baseline: &Baseline, extent: Extent) -> Outcome {
 /// Also checks the types of the old tests against the present declarations.
 pub(super) fn test_typescript(baseline: &Baseline, extent: Extent) -> Outcome {
     let package = with_present_library(baseline, &TYPESCRIPT)?;
+    let skip =
+        ["-name", "jobs.test.ts", "-exec", "sed", "-Ei", LEAKING_TYPESCRIPT_TESTS, "{}", "+"];
+    find(&package, &skip)?;
     if extent == Extent::Quick {
         // It installs the package.
         let installation = package.join("tests/package.test.ts");
