@@ -122,6 +122,6 @@ mod job {
         let incidents = async || tenure.incidents(Default::default()).await.unwrap().incidents;
         wait_until(async || !incidents().await.is_empty()).await;
         let incident = format!("{:?}", incidents().await);
-        assert!(incident.contains("the mail server is away"), "{incident}");
+        assert!(incident.contains("::io::") && !incident.contains("mail server"), "{incident}");
     }
 }
