@@ -2,7 +2,6 @@ package tenure
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -43,7 +42,7 @@ func readCredentials(s *settings) (*credentials, error) {
 			return nil, fmt.Errorf("TENURE_API_KEY_FILE or WithAPIKeyFile must be a file with a key: %w", err)
 		}
 	case s.key == "" && !slices.ContainsFunc(s.addresses, s.mayLeaveMachine):
-		c.keyFile = filepath.Join(cmp.Or(pathVariable("TENURE_DATA"), "tenure-data"), "api-key")
+		c.keyFile = localKeyFile()
 		first.key, _ = readKey(c.keyFile) // Without a key, the server reports the error.
 	}
 	if s.tls != nil {
@@ -58,6 +57,20 @@ func readCredentials(s *settings) (*credentials, error) {
 		return nil, fmt.Errorf("TENURE_CERT and TENURE_KEY must be a pair of PEM files: %w", err)
 	}
 	return c, nil
+}
+
+// localKeyFile is that of a server which this user has started, or empty. The default never depends on the working
+// directory.
+func localKeyFile() string {
+	if data := pathVariable("TENURE_DATA"); data != "" {
+		return filepath.Join(data, "api-key")
+	}
+	for _, state := range []string{os.Getenv("XDG_STATE_HOME"), filepath.Join(homeDirectory(), ".local", "state")} {
+		if filepath.IsAbs(state) {
+			return filepath.Join(state, "tenure", "api-key")
+		}
+	}
+	return ""
 }
 
 func (c *credentials) hasIdentityFiles() bool { return c.keyFile != "" || c.certFile != "" }

@@ -49,6 +49,7 @@ func TestMain(m *testing.M) {
 		panic(err)
 	}
 	defer os.RemoveAll(directory)
+	os.Setenv("XDG_STATE_HOME", directory) // The user can have a local key.
 	s := &server{directory: directory}
 	s.start("127.0.0.1:0")
 	defer s.kill()

@@ -37,7 +37,8 @@ func WithURLs(urls ...string) Option { return WithURL(strings.Join(urls, ",")) }
 func WithURL(urls string) Option { return func(s *settings) { s.urls = strings.TrimSpace(urls) } }
 
 // WithAPIKey sets the API key. The default is TENURE_API_KEY, or the file TENURE_API_KEY_FILE. For servers on this
-// machine without a proxy, it is otherwise the file api-key in TENURE_DATA or ./tenure-data.
+// machine without a proxy, it is otherwise the file api-key in TENURE_DATA, $XDG_STATE_HOME/tenure or
+// ~/.local/state/tenure.
 func WithAPIKey(key string) Option { return func(s *settings) { s.key = strings.TrimSpace(key) } }
 
 // WithAPIKeyFile sets a file with the API key in its first line. It is read again when a server refuses the key.

@@ -37,6 +37,25 @@ func TestKeyComesFromOptionThenVariableThenFileThenLocalData(t *testing.T) {
 	expect(t, keyOf(WithAPIKey("option")), "option")
 }
 
+func TestLocalKeyIsInTheStateDirectory(t *testing.T) {
+	home := t.TempDir()
+	for _, directory := range []string{"state/tenure", ".local/state/tenure"} {
+		expect(t, os.MkdirAll(filepath.Join(home, directory), 0o700), nil)
+		expect(t, os.WriteFile(filepath.Join(home, directory, "api-key"), []byte(directory), 0o600), nil)
+	}
+	t.Setenv("TENURE_API_KEY", "")
+	t.Setenv("HOME", home)
+	for state, want := range map[string]string{
+		"": ".local/state/tenure", "state": ".local/state/tenure", home + "/state": "state/tenure",
+	} {
+		t.Setenv("XDG_STATE_HOME", state)
+		expect(t, keyOf(), want)
+	}
+	t.Setenv("XDG_STATE_HOME", "")
+	t.Setenv("HOME", ".")
+	expect(t, localKeyFile(), "")
+}
+
 func TestLocalKeyIsOnlyForTheHostThatIsReallyUsed(t *testing.T) {
 	t.Setenv("TENURE_API_KEY", "")
 	t.Setenv("TENURE_DATA", filepath.Dir(writeFile(t, "data")))

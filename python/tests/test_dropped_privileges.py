@@ -88,7 +88,7 @@ def test_forbidden_file_is_reported_with_the_user(worker: Worker, url: str, tmp_
     assert f"this process (user ID {os.geteuid()}) must be allowed to read {file}" in output
 
 
-@pytest.mark.parametrize("file", [".config/tenure/client.toml", "tenure-data/api-key"])
+@pytest.mark.parametrize("file", [".config/tenure/client.toml", ".local/state/tenure/api-key"])
 def test_missing_key_is_reported_with_the_skipped_files(worker: Worker, file: str) -> None:
     error = worker("os.chmod('.', 0)", TENURE_API_KEY="").splitlines()[-1]
     assert "no API key" in error

@@ -191,6 +191,20 @@ def test_header_with_an_accent_is_sent(file: Path, proxy: Proxy, monkeypatch: py
     assert "\r\nX-City: Zürich\r\nX-Name: é\u2028\tb\r\n".encode() in proxy.received
 
 
+def test_local_key_is_in_the_state_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    for directory in ("tenure-data", "state/tenure", ".local/state/tenure"):
+        (tmp_path / directory).mkdir(parents=True)
+        (tmp_path / directory / "api-key").write_text(directory)
+    assert found().api_key == ".local/state/tenure"
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    assert found().api_key == "state/tenure"
+    monkeypatch.setenv("XDG_STATE_HOME", "state")
+    assert found().api_key == ".local/state/tenure"
+    set_homes(monkeypatch, None, None)
+    assert found().api_key is None
+
+
 def test_key_of_a_local_server_goes_nowhere_else(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "api-key").write_text("local\n")
     monkeypatch.setenv("TENURE_DATA", str(tmp_path))

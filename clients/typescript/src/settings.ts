@@ -111,9 +111,10 @@ export function readSettings(options: ClientOptions, environment: NodeJS.Process
   const addresses = urls.map((url) => ({ url: url.href, proxy: chooseProxy(url, proxy, environment) }));
   const mayUseProxy =
     agent || addresses.some(({ proxy }) => proxy) || urls.some((url) => mayBunUseProxy(url, environment));
+  const staysOnMachine = !mayUseProxy && urls.every(isLoopback);
   const access = {
     addresses,
-    secrets: readSecrets(options, variable, urls, !mayUseProxy && urls.every(isLoopback)),
+    secrets: readSecrets(options, variable, urls, staysOnMachine ? localKeyFile(variable, environment) : undefined),
     headers: typeof headers === "function" ? headers : checkHeaders(headers),
     agent,
   };
@@ -207,13 +208,12 @@ function isLoopback({ hostname }: URL): boolean {
   return /^(localhost|127(\.\d+){3}|\[::1\])$/.test(hostname);
 }
 
-function readSecrets(options: ClientOptions, variable: Variables, urls: URL[], staysOnMachine: boolean): Secrets {
-  const path = (name: string) => variable(name)?.replace(/^~(?=\/|$)/, () => homeDirectory() ?? "~");
-  const localFile = `${path("DATA") ?? "tenure-data"}/api-key`;
+function readSecrets(options: ClientOptions, variable: Variables, urls: URL[], localFile: string | undefined): Secrets {
+  const path = (name: string) => withHome(variable(name));
   const givenKey = options.apiKey ? `${options.apiKey}`.trim() : variable("API_KEY");
   demand(/^[ -~]*$/.test(givenKey ?? ""), "apiKey (TENURE_API_KEY) must be printable ASCII");
   // Without the comment in the call, `next build` takes the key for an asset, and copies it into the deployment.
-  const defaultFile = staysOnMachine && existsSync(/* turbopackIgnore: true */ localFile) ? localFile : undefined;
+  const defaultFile = localFile && existsSync(/* turbopackIgnore: true */ localFile) ? localFile : undefined;
   const keyFile = givenKey ? undefined : (path("API_KEY_FILE") ?? defaultFile);
   const key = keyFile ? readKey(keyFile) : givenKey;
   if (urls.every((url) => url.protocol === "http:")) return { key, keyFile, tls: {}, tlsFiles: {} };
@@ -222,6 +222,17 @@ function readSecrets(options: ClientOptions, variable: Variables, urls: URL[], s
   const file = (option: "ca" | "cert" | "key") => (tls[option] ? undefined : path(option.toUpperCase()));
   const tlsFiles = { ca: file("ca"), cert: file("cert"), key: file("key") };
   return { key, keyFile, tls: readTls(tls, tlsFiles), tlsFiles };
+}
+
+/** That of a server which this user has started. The default never depends on the working directory. */
+function localKeyFile(variable: Variables, { XDG_STATE_HOME }: NodeJS.ProcessEnv): string | undefined {
+  const state = [XDG_STATE_HOME, withHome("~/.local/state")].find((path) => path && isAbsolute(path));
+  const data = withHome(variable("DATA")) ?? (state && `${state}/tenure`);
+  return data && `${data}/api-key`;
+}
+
+function withHome(path: string | undefined): string | undefined {
+  return path?.replace(/^~(?=\/|$)/, () => homeDirectory() ?? "~");
 }
 
 /** Node's `homedir()` returns an empty `HOME` as it is, and throws if there is no home. */

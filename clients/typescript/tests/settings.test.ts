@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { X509Certificate } from "node:crypto";
-import { readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import http from "node:http";
 import { syncBuiltinESMExports } from "node:module";
 import { connect, createServer, type Server as Listener, type Socket } from "node:net";
@@ -18,6 +18,7 @@ import { calls } from "../src/wire.js";
 import { BUN, eventually, listen, makeDirectory, run, Server } from "./fixture.js";
 
 const directory = makeDirectory();
+process.env.HOME = directory;
 const file = (name: string) => join(directory, name);
 const keyOf = (options: ClientOptions, variables: NodeJS.ProcessEnv) =>
   readSettings(options, variables).access.secrets.key;
@@ -70,7 +71,6 @@ test("timeout has units, and headers have lines", () => {
 test("key comes from the option, the variable, the file, or a local server", () => {
   writeFileSync(file("key"), "\ufeff\r\n from-file \r\nsecond\r\n");
   writeFileSync(file("api-key"), "local\n");
-  process.env.HOME = directory;
   const all = { TENURE_API_KEY: "variable", TENURE_API_KEY_FILE: "~/key", TENURE_DATA: "~" };
   assert.equal(keyOf({ apiKey: "option" }, all), "option");
   assert.equal(keyOf({}, all), "variable");
@@ -79,6 +79,25 @@ test("key comes from the option, the variable, the file, or a local server", () 
   for (const url of ["http://127.0.0.1.invalid", "http://localhost,http://a.invalid"]) {
     assert.equal(keyOf({ url }, { TENURE_DATA: directory }), undefined);
   }
+});
+
+test("local key is in the state directory", (t) => {
+  const [home, before] = [makeDirectory(), process.cwd()];
+  t.after(() => {
+    process.chdir(before);
+    process.env.HOME = directory;
+  });
+  process.chdir(home);
+  process.env.HOME = home;
+  for (const data of ["tenure-data", "state/tenure", ".local/state/tenure"]) {
+    mkdirSync(data, { recursive: true });
+    writeFileSync(join(data, "api-key"), data);
+  }
+  assert.equal(keyOf({}, {}), ".local/state/tenure");
+  assert.equal(keyOf({}, { XDG_STATE_HOME: "state" }), ".local/state/tenure");
+  assert.equal(keyOf({}, { XDG_STATE_HOME: join(home, "state") }), "state/tenure");
+  process.env.HOME = ".";
+  assert.equal(keyOf({}, {}), undefined);
 });
 
 test("local key is only for the host that is really used", () => {

@@ -41,6 +41,14 @@ def home(environment: Mapping[str, str] = os.environ) -> str | None:
     return directory if os.path.isabs(directory) else None
 
 
+def data_directory(environment: Mapping[str, str]) -> str | None:
+    """That of a server which this user has started. The default never depends on the working directory."""
+    if directory := environment.get("TENURE_DATA"):
+        return directory
+    states = environment.get("XDG_STATE_HOME", ""), os.path.join(home(environment) or "", ".local/state")
+    return next((os.path.join(state, "tenure") for state in states if os.path.isabs(state)), None)
+
+
 def full(written: str, base: Path = Path()) -> Path:
     """The full path, whatever exists."""
     return _absolute(base / _with_home(written))

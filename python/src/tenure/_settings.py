@@ -25,7 +25,6 @@ else:
     from tenure._toml import parse as parse_toml
 
 DEFAULT_URL = "http://127.0.0.1:7420"
-DEFAULT_DATA = "./tenure-data"
 KEY_FILE = "api-key"
 
 _TLS_VARIABLES = {"ca": "TENURE_CA", "cert": "TENURE_CERT", "key": "TENURE_KEY"}
@@ -133,8 +132,8 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
             found = found.completed_by(Settings(api_key=api_key, headers=file.settings.headers))
     # A proxy carries the requests for loopback, too, and can be on another machine.
     stays_local = all(server.socket or (server.is_local() and not found.proxy) for server in servers)
-    if found.api_key is None and servers and stays_local:
-        path = _paths.file(os.path.join(variables.get("TENURE_DATA", DEFAULT_DATA), KEY_FILE))
+    if found.api_key is None and servers and stays_local and (data := _paths.data_directory(environment)):
+        path = _paths.file(os.path.join(data, KEY_FILE))
         # The user has not named this file, so it may belong to another user.
         if (text := _read_optional(path, lambda *_: True, forbidden)) is not None:
             found = replace(found, api_key=key_in(text, str(path)))

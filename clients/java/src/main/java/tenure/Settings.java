@@ -130,9 +130,29 @@ final class Settings {
             require(!text.isBlank(), "apiKeyFile (TENURE_API_KEY_FILE) must contain an API key, but the file is empty");
             return firstLine(text);
         }
-        Path local = expand(get("TENURE_DATA", "tenure-data"), "TENURE_DATA").resolve("api-key");
-        boolean isLocal = addresses().stream().allMatch(Address::isLoopback) && Files.isReadable(local);
-        return isLocal ? firstLine(read(local, "TENURE_DATA")) : "";
+        return dataDirectory()
+                .map(data -> data.resolve("api-key"))
+                .filter(local -> addresses().stream().allMatch(Address::isLoopback) && Files.isReadable(local))
+                .map(local -> firstLine(read(local, "TENURE_DATA")))
+                .orElse("");
+    }
+
+    /** That of a server which this user has started. The default never depends on the working directory. */
+    private Optional<Path> dataDirectory() {
+        String data = get("TENURE_DATA", "");
+        if (!data.isEmpty()) {
+            return Optional.of(expand(data, "TENURE_DATA"));
+        }
+        try {
+            return Stream.of(get("XDG_STATE_HOME", ""), System.getProperty("user.home") + "/.local/state")
+                    .map(Path::of)
+                    .filter(Path::isAbsolute)
+                    .findFirst()
+                    .map(state -> state.resolve("tenure"));
+        } catch (InvalidPathException e) {
+            // In an ASCII locale, the JVM cannot use a home directory with other letters.
+            return Optional.empty();
+        }
     }
 
     private String get(String variable, String otherwise) {

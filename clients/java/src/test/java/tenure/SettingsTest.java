@@ -11,7 +11,9 @@ import java.util.List;
 import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
+import org.junit.jupiter.api.parallel.Isolated;
 
+@Isolated("changes user.home")
 final class SettingsTest {
     @TempDir
     Path directory;
@@ -79,6 +81,29 @@ final class SettingsTest {
         Path file = Files.writeString(directory.resolve("key"), "\uFEFF\r\n the-key \r\nother\r\n");
         String fromHome = "~/" + Path.of(System.getProperty("user.home")).relativize(file);
         assertEquals("the-key", settings("TENURE_API_KEY_FILE", fromHome).apiKey());
+    }
+
+    @Test
+    void localKeyIsInTheStateDirectory() throws Exception {
+        for (String data : List.of("state/tenure", ".local/state/tenure")) {
+            Files.writeString(Files.createDirectories(directory.resolve(data)).resolve("api-key"), data);
+        }
+        String home = System.setProperty("user.home", directory.toString());
+        try {
+            assertEquals(".local/state/tenure", settings("XDG_STATE_HOME", "").apiKey());
+            assertEquals(
+                    ".local/state/tenure", settings("XDG_STATE_HOME", "state").apiKey());
+            assertEquals(
+                    "state/tenure",
+                    settings("XDG_STATE_HOME", directory + "/state").apiKey());
+            for (String unusable :
+                    List.of(Path.of("").toAbsolutePath().relativize(directory).toString(), "/\0")) {
+                System.setProperty("user.home", unusable);
+                assertEquals("", settings("XDG_STATE_HOME", "").apiKey());
+            }
+        } finally {
+            System.setProperty("user.home", home);
+        }
     }
 
     @Test
