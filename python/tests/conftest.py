@@ -5,6 +5,7 @@ import contextlib
 import gc
 import math
 import os
+import pwd
 import re
 import secrets
 import signal
@@ -239,9 +240,11 @@ def no_settings(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("TENURE_BIN", PROGRAM)
     # For the programs that tests start.
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parent), prepend=os.pathsep)
-    for name in ("XDG_CONFIG_HOME", "XDG_STATE_HOME"):
+    for name in ("XDG_CONFIG_HOME", "XDG_STATE_HOME", "SUDO_USER"):
         monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
+    real = pwd.getpwuid
+    monkeypatch.setattr(pwd, "getpwuid", lambda user: pwd.struct_passwd((*real(user)[:5], str(tmp_path), "/bin/sh")))
 
 
 @pytest.fixture

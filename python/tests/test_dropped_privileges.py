@@ -97,6 +97,7 @@ def test_missing_key_is_reported_with_the_skipped_files(worker: Worker, file: st
 
 def test_missing_url_is_reported_with_the_skipped_files(worker: Worker, cleanup: ExitStack) -> None:
     prepare = f"os.chmod('.', 0); tenure._settings.DEFAULT_URL = 'http://{HOST}:{reserve_port(cleanup)}'"
+    prepare += "; tenure._paths.account_homes = lambda _: ['.']"
     error = worker(prepare, TENURE_URL="", TENURE_CONNECT_TIMEOUT="0").splitlines()[-1]
     assert "cannot connect" in error
     assert ".config/tenure/client.toml" in error

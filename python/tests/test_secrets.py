@@ -57,7 +57,7 @@ def credentials(url: str | None = None, tls: ssl.SSLContext | None = None) -> Cr
         ("http://a:1", "https://a:1", False),
         ("http://a", "http://a,http://b", False),
         ("http://localhost", "http://127.0.0.1", False),
-        ("http://a", "", False),
+        ("http://a", "", True),
         ("http://a:port", "http://a", False),
         ("file:~ann/locks", "http://a", False),
     ],

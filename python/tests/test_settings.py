@@ -97,12 +97,31 @@ def test_login_is_found_without_home(
 
 
 @pytest.mark.parametrize("variable", ["HOME", "XDG_CONFIG_HOME"])
-def test_variables_come_before_the_user_database(
-    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str
-) -> None:
+@pytest.mark.parametrize("url", ["http://file:1", "http://127.0.0.1:7420?prefix=a/", "postgres://u:secret@db"])
+def test_missed_login_of_the_account_is_an_error(file: Path, tmp_path: Path, variable: str, url: str) -> None:
+    file.write_text(f'url = "{url}"')
+    with pytest.raises(tenure.SettingsError, match=f"{re.escape(str(file))} .* set TENURE_URL") as caught:
+        _settings.find(Settings(), {variable: str(tmp_path / "missing")}, tmp_path)
+    assert "secret" not in str(caught.value)
+    assert _settings.find(Settings(), {variable: os.devnull, "TENURE_URL": "http://a"}, tmp_path).url == "http://a"
+
+
+def test_login_of_the_caller_of_sudo_is_an_error(file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file.write_text('url = "http://file:1"')
-    set_homes(monkeypatch, None, str(tmp_path))
-    assert _settings.find(Settings(), {variable: os.devnull}, tmp_path).url == _settings.DEFAULT_URL
+    set_homes(monkeypatch, None, str(tmp_path / "root"))
+    monkeypatch.setattr("pwd.getpwnam", {"ann": SimpleNamespace(pw_dir=str(tmp_path))}.__getitem__)
+    with pytest.raises(tenure.SettingsError, match=re.escape(str(file))):
+        _settings.find(Settings(), {"SUDO_USER": "ann"}, tmp_path)
+    assert _settings.find(Settings(), {"SUDO_USER": "unknown"}, tmp_path).url == _settings.DEFAULT_URL
+
+
+@pytest.mark.parametrize("text", ['url = "http://localhost:7420/"', 'api_key = "a"', "url = 7", "url =", None])
+def test_file_without_another_server_allows_the_default(file: Path, tmp_path: Path, text: str | None) -> None:
+    if text is None:
+        file.mkdir()
+    else:
+        file.write_text(text)
+    assert _settings.find(Settings(), {"HOME": os.devnull}, tmp_path).url == _settings.DEFAULT_URL
 
 
 @pytest.mark.parametrize("in_database", [None, "", "."])

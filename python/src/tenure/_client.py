@@ -79,7 +79,7 @@ class Options:
         if not isinstance(tls, ssl.SSLContext | None):
             raise TypeError(f"tls must be an ssl.SSLContext, not {type(tls).__name__}: for a CA file, set TENURE_CA")
         given = Settings(
-            url=None if url is None else _arguments.string(url, "url"),
+            url=None if url is None else _arguments.string(url, "url") or None,
             # Often the text of a file, with its line end.
             api_key=None if api_key is None else _settings.key_in(_arguments.string(api_key, "api_key"), "api_key"),
             connect_timeout=None if retry is None else _arguments.seconds(retry, "retry", most=float("inf")),

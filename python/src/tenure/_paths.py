@@ -10,6 +10,7 @@ import os
 import re
 import sys
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import lru_cache
 from pathlib import Path
 from urllib.parse import unquote
@@ -39,6 +40,17 @@ def home(environment: Mapping[str, str] = os.environ) -> str | None:
         # A container can have no entry for its user.
         return None
     return directory if os.path.isabs(directory) else None
+
+
+def account_homes(environment: Mapping[str, str]) -> list[str]:
+    """Those of this account and of the caller of `sudo` in the user database, whatever `HOME` says."""
+    homes: list[str] = []
+    if sys.platform != "win32":
+        with suppress(KeyError):
+            homes.append(pwd.getpwuid(os.geteuid()).pw_dir)
+        with suppress(KeyError):
+            homes.append(pwd.getpwnam(environment["SUDO_USER"]).pw_dir)
+    return [directory for directory in homes if os.path.isabs(directory)]
 
 
 def data_directory(environment: Mapping[str, str]) -> str | None:

@@ -121,7 +121,7 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
         for path in _files(environment, system)
         if (text := _read_optional(path, _is_absent, forbidden)) is not None
     ]
-    url = _url_in_use(found.url, files)
+    url = _url_in_use(found.url, files) or _default_url(environment)
     servers, found = _url.parse(url).servers, replace(found, url=url)
     _refuse_plain_http(url, found, files)
     for file in files:
@@ -286,16 +286,43 @@ def _from_file(path: Path, text: str) -> _File:
     return _File(path, settings, content.get("api_key_file"))
 
 
-def _url_in_use(given: str | None, files: list[_File]) -> str:
+def _url_in_use(given: str | None, files: list[_File]) -> str | None:
     if given is not None:
-        return _paths.url_with_home(given) or DEFAULT_URL
+        return _paths.url_with_home(given)
     for file in files:
         if file.settings.url is not None:
             try:
-                return _paths.url(file.settings.url, file.path.parent) or DEFAULT_URL
+                return _paths.url(file.settings.url, file.path.parent)
             except _paths.UnclearPathError as error:
                 raise SettingsError(f"{file.path}: url: {error}") from None
+    return None
+
+
+def _default_url(environment: Mapping[str, str]) -> str:
+    """Raises `SettingsError` if a login was missed: the local server would grant locks that are held on the other."""
+    for home in _paths.account_homes(environment):
+        path = Path(home) / ".config/tenure/client.toml"
+        if (url := _url_in(path)) and not _is_default(url):
+            raise SettingsError(
+                f"{path} has a login for another server than {DEFAULT_URL}, but this process does not use that file:"
+                " set TENURE_URL, or run `tenure login` as the same user and with the same HOME as this process"
+            )
     return DEFAULT_URL
+
+
+def _url_in(path: Path) -> str | None:
+    """A file that cannot be read is no proof of a login."""
+    try:
+        url = parse_toml(path.read_text(encoding="utf-8").removeprefix("\ufeff")).get("url")
+    except (OSError, ValueError, RecursionError) as error:
+        raise_if_from_handler(error)
+        return None
+    return url if isinstance(url, str) else None
+
+
+def _is_default(url: str) -> bool:
+    """With a prefix, a name would mean another lock."""
+    return url.strip().lower().rstrip("/").replace("//localhost:", "//127.0.0.1:") == DEFAULT_URL
 
 
 def _refuse_plain_http(url: str, given: Settings, files: list[_File]) -> None:
