@@ -29,6 +29,10 @@ func newGrant(h *holding, calledAt time.Time) *Grant {
 // Name returns the name of the lock; of several, the first.
 func (g *Grant) Name() string { return g.holding.name }
 
+// FullName returns [Grant.Name] with the prefix of the URL. Give this to a guard: it is the same for all holders of the
+// lock.
+func (g *Grant) FullName() string { return g.holding.client.prefix.full(g.holding.name) }
+
 // Token returns the fencing token of [Grant.Name], which is higher than that of each earlier grant of the lock.
 func (g *Grant) Token() uint64 { return g.holding.tokens[g.holding.name] }
 

@@ -46,6 +46,7 @@ func TestOnlyTheServerSeesThePrefixOfALock(t *testing.T) {
 	must(s.client().Lock(background, "a"))
 	grant := must(c.TryLock(background, "a"))
 	expect(t, grant.Tokens()[grant.Name()], s.view("staging/a").Holders[0].Token)
+	expect(t, grant.FullName(), "staging/a")
 	expect(t, codeOf(errorOf(c.Lock(grant.Context(), "a"))), "already_held")
 	expectNoPrefix(t, grant, expectError(t, errorOf(c.TryLock(background, "a")), ErrHeld))
 	expectNoPrefix(t, errorOf(c.TryLock(background, "a", WithPermits(2))))

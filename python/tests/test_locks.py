@@ -6,7 +6,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from conftest import KEY, SOON, await_waiters, break_lock
+from conftest import KEY, SOON, Server, await_waiters, break_lock
 
 import tenure
 
@@ -175,3 +175,9 @@ def test_error_of_the_work_is_raised_and_not_the_loss(locks: tenure.Tenure) -> N
 
     with pytest.raises(KeyError, match="mine"):
         work()
+
+
+def test_all_holders_of_a_lock_have_one_full_name(server: Server) -> None:
+    for query, name in (("?prefix=billing/", "acct/42"), ("", "billing/acct/42")):
+        with tenure.Tenure(server.url + query, api_key=KEY) as locks, locks.lock(name, "billing/b") as grant:
+            assert (grant.name, grant.full_name) == (name, "billing/acct/42")

@@ -7,6 +7,8 @@ import type { LockToken } from "./wire.js";
 export interface Grant extends AsyncDisposable {
   /** Of several locks, the first. */
   readonly name: string;
+  /** `name` with the prefix of the URL. Give this to a guard: it is the same for all holders of the lock. */
+  readonly fullName: string;
   /** The fencing token of `name`: each later grant of the lock has a higher one. */
   readonly token: number;
   /** The token of each lock, by its name. */
@@ -51,6 +53,7 @@ const dropped = new FinalizationRegistry<Holding>(({ isReleased, name, issuer })
 /** @internal What a caller gets of a holding. Its logs show no lease. */
 export class PublicGrant implements Grant {
   readonly name: string;
+  readonly fullName: string;
   readonly token: number;
   readonly tokens: Readonly<Record<string, number>>;
   readonly waited: number;
@@ -59,6 +62,7 @@ export class PublicGrant implements Grant {
 
   constructor(holding: Holding) {
     this.name = holding.name;
+    this.fullName = holding.issuer.settings.prefix.add(holding.name);
     this.tokens = byName(holding.locks);
     this.token = this.tokens[this.name] as number;
     this.waited = holding.waitedMs;

@@ -1,6 +1,6 @@
 import type { Rejection } from "./wire.js";
 
-/** The text that the URL puts before each name. Only requests and responses have it. */
+/** The text that the URL puts before each name. Only requests, responses and `fullName` have it. */
 export class Prefix {
   readonly #text: string;
 

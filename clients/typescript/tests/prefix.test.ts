@@ -9,6 +9,7 @@ test("server has the name with the prefix, and the program without", async (t) =
   const locks = server.client(t, { url });
   for (const name of ["a", "staging/a"]) {
     const grant = await locks.lock(name, { note: "me" });
+    assert.deepEqual([grant.name, grant.fullName], [name, `staging/${name}`]);
     assert.deepEqual(grant.tokens, { [name]: (await server.view(`staging/${name}`)).holders[0]?.token });
     await assert.rejects(locks.lock(name, { wait: 0 }), { message: `${name} is held by me` });
     assert.deepEqual(Object.keys(JSON.parse(await grant.handOver()).tokens), [name]);

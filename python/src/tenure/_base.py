@@ -49,6 +49,11 @@ class GrantBase:
         return self._entry.ticket.name
 
     @property
+    def full_name(self) -> str:
+        """`name` with the prefix of the URL. Give this to a guard: it is the same for all holders of the lock."""
+        return self._entry.ticket.names[0]
+
+    @property
     def token(self) -> int:
         """The fencing token of the (first) lock. Send it with every write, and reject lower ones there."""
         return next(iter(self._entry.ticket.tokens.values()))

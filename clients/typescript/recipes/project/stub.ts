@@ -3,6 +3,7 @@ import type { Grant, Locks } from "tenure";
 const { signal } = new AbortController();
 const grant: Grant = {
   name: "a",
+  fullName: "a",
   token: 1,
   tokens: { a: 1 },
   waited: 0,

@@ -23,6 +23,13 @@ public final class Grant implements AutoCloseable {
         return state.name();
     }
 
+    /**
+     * Returns {@link #name} with the prefix of the URL. Give this to a guard: it is the same for all holders of the lock.
+     */
+    public String fullName() {
+        return state.fullName();
+    }
+
     /** Returns the fencing token, which is higher than that of each earlier grant of the lock {@link #name}. */
     public long token() {
         return tokens().get(name());

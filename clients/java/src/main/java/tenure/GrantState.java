@@ -20,6 +20,7 @@ abstract class GrantState {
     /** One for all clients, because a grant can be inside that of another client. */
     private static final Object NESTING = new Object();
 
+    private final Namespace namespace;
     private final Map<String, Long> tokens;
     private final Notice<Stop> stop;
     private final Notice<LockLostException> loss;
@@ -29,7 +30,8 @@ abstract class GrantState {
     private volatile Instant scheduledAt;
     private volatile Duration waited = Duration.ZERO;
 
-    GrantState(Map<String, Long> tokens, Executor callbacks) {
+    GrantState(Namespace namespace, Map<String, Long> tokens, Executor callbacks) {
+        this.namespace = namespace;
         this.tokens = Collections.unmodifiableMap(tokens);
         stop = new Notice<>(callbacks);
         loss = new Notice<>(callbacks);
@@ -51,6 +53,10 @@ abstract class GrantState {
 
     final String name() {
         return tokens.keySet().iterator().next();
+    }
+
+    final String fullName() {
+        return namespace.qualify(name());
     }
 
     final Map<String, Long> tokens() {

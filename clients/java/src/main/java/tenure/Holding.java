@@ -32,7 +32,7 @@ final class Holding extends GrantState implements OpenRequest {
     private JobRun run;
 
     Holding(Client client, Session session, long number, Claim claim, Response response) {
-        super(claim.inOrder(response.tokens()), client.callbacks());
+        super(client.namespace(), claim.inOrder(response.tokens()), client.callbacks());
         this.client = client;
         this.session = session;
         this.number = number;

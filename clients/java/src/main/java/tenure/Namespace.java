@@ -7,7 +7,7 @@ import java.net.URLDecoder;
 import java.util.List;
 import java.util.stream.Stream;
 
-/** The prefix that a URL puts before all names. Only requests and responses have it. */
+/** The prefix that a URL puts before all names. Only requests, responses and {@link Grant#fullName} have it. */
 record Namespace(String prefix) {
     static final Namespace NONE = new Namespace("");
 

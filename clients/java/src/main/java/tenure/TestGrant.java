@@ -54,7 +54,7 @@ public final class TestGrant {
 
     private static final class State extends GrantState {
         State(Map<String, Long> tokens) {
-            super(tokens, CALLBACKS);
+            super(Namespace.NONE, tokens, CALLBACKS);
         }
 
         @Override

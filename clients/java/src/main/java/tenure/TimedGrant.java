@@ -17,7 +17,7 @@ final class TimedGrant extends GrantState {
     private Scheduler.Timer timer;
 
     TimedGrant(Client client, TimedLock lock, Map<String, Long> tokens) {
-        super(tokens, client.callbacks());
+        super(client.namespace(), tokens, client.callbacks());
         this.client = client;
         this.lock = lock;
     }

@@ -57,7 +57,7 @@ final class NoticesTest extends Fixture {
 
     @Test
     void callbackOfALossSeesTheStopNotice() {
-        var state = new GrantState(Map.of("a", 1L), Runnable::run) {
+        var state = new GrantState(Namespace.NONE, Map.of("a", 1L), Runnable::run) {
             @Override
             void readClock() {}
 

@@ -24,6 +24,7 @@ final class PrefixTest extends Fixture {
         rival.acquire("a");
         Grant grant = staging.acquireAll(List.of("a", "staging/b"), LIMIT);
         assertEquals(Set.of("a", "staging/b"), grant.tokens().keySet());
+        assertEquals("staging/a", grant.fullName());
         assertFalse(server.isFree("staging/staging/b"));
         var held = assertThrows(LockHeldException.class, () -> staging.acquire("a", Duration.ZERO));
         assertTrue(held.getMessage().startsWith("a is held"), held.getMessage());
@@ -68,6 +69,7 @@ final class PrefixTest extends Fixture {
     void timedLockIsRenewedDelayedAndReleased() throws Exception {
         TimedLock lock = staging.tryAcquireTimed("a", Duration.ofHours(1)).orElseThrow();
         assertFalse(server.isFree("staging/a"));
+        assertEquals("staging/a", lock.grant().fullName());
         lock.closeAfter(Duration.ofMinutes(1));
         assertTrue(server.view("staging/a").number("opens_in") > 0);
         staging.tryAcquireTimed("b", LIMIT).orElseThrow().close();
