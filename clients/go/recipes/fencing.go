@@ -8,16 +8,18 @@ import (
 	"tenure.invalid/tenure"
 )
 
-func saveTotal(db *sql.DB, total int) tenure.Job {
+func updateTotal(db *sql.DB, change func(total int) int) tenure.Job {
 	return func(ctx context.Context, grant *tenure.Grant) error {
-		const update = "UPDATE invoice SET total = $1, token = $2 WHERE id = 42 AND token <= $2"
-		result, err := db.ExecContext(ctx, update, total, grant.Token())
-		if err != nil {
-			return err
+		const read = "UPDATE invoice SET token = $1 WHERE id = 42 AND token <= $1 RETURNING total"
+		const write = "UPDATE invoice SET total = $1 WHERE id = 42 AND token <= $2 RETURNING total"
+		var total int
+		err := db.QueryRowContext(ctx, read, grant.Token()).Scan(&total)
+		if err == nil {
+			err = db.QueryRowContext(ctx, write, change(total), grant.Token()).Scan(&total)
 		}
-		if rows, err := result.RowsAffected(); err != nil || rows == 1 {
-			return err
+		if errors.Is(err, sql.ErrNoRows) {
+			return errors.New("a later holder has the invoice, or it does not exist")
 		}
-		return errors.New("a later holder has written, or the invoice does not exist")
+		return err
 	}
 }

@@ -1,9 +1,9 @@
 package tenure;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assertions.fail;
 
 import io.opentelemetry.api.common.AttributeKey;
 import io.opentelemetry.api.trace.Span;
@@ -20,23 +20,37 @@ import java.nio.file.Path;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.PreparedStatement;
+import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.time.Duration;
 import java.util.List;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
+import java.util.function.IntUnaryOperator;
 import org.junit.jupiter.api.Test;
 
 /** The examples of the manual that need other libraries. */
 final class RecipesTest {
-    static boolean save(Connection db, Grant grant, int total) throws SQLException {
-        try (var update = db.prepareStatement("UPDATE invoice SET total = ?, token = ? WHERE id = 42 AND token <= ?")) {
-            update.setInt(1, total);
-            update.setLong(2, grant.token());
-            update.setLong(3, grant.token());
-            return update.executeUpdate() == 1;
+    static void updateTotal(Connection db, Grant grant, IntUnaryOperator change) throws SQLException {
+        try (var mark = db.prepareStatement("UPDATE invoice SET token = ? WHERE id = 42 AND token <= ?");
+                var read = db.prepareStatement("SELECT total FROM invoice WHERE id = 42 AND token = ?");
+                var write = db.prepareStatement("UPDATE invoice SET total = ? WHERE id = 42 AND token <= ?")) {
+            mark.setLong(1, grant.token());
+            mark.setLong(2, grant.token());
+            mark.executeUpdate();
+            read.setLong(1, grant.token());
+            ResultSet row = read.executeQuery();
+            if (!row.next()) {
+                throw new SQLException("late holder, or no such invoice");
+            }
+            write.setInt(1, change.applyAsInt(row.getInt(1)));
+            write.setLong(2, grant.token());
+            if (write.executeUpdate() != 1) {
+                throw new SQLException("late write");
+            }
         }
     }
 
@@ -46,12 +60,32 @@ final class RecipesTest {
         try (Tenure locks = server.client().build();
                 Connection db = DriverManager.getConnection("jdbc:h2:mem:")) {
             db.createStatement().execute("CREATE TABLE invoice (id INT, total INT, token BIGINT NOT NULL DEFAULT 0)");
-            db.createStatement().execute("INSERT INTO invoice (id) VALUES (42)");
+            db.createStatement().execute("INSERT INTO invoice (id, total) VALUES (42, 980)");
 
             Grant paused = locks.acquire("invoice/42");
+            var hasRead = new CompletableFuture<Void>();
+            var resumed = new CompletableFuture<Integer>();
+            var late = new Fixture.Job<Void>(() -> {
+                updateTotal(db, paused, total -> {
+                    hasRead.complete(null);
+                    return resumed.join();
+                });
+                return null;
+            });
+            hasRead.get();
             server.breakLock("invoice/42");
-            locks.withLock("invoice/42", Tenure.FOREVER, next -> assertTrue(save(db, next, 995)));
-            assertFalse(save(db, paused, 990));
+            try (Grant next = locks.acquire("invoice/42")) {
+                // The next holder has read, and has not written yet, when the paused one writes.
+                updateTotal(db, next, total -> {
+                    resumed.complete(990);
+                    late.failure(SQLException.class);
+                    return total + 15;
+                });
+            }
+            assertThrows(SQLException.class, () -> updateTotal(db, paused, total -> fail()));
+            ResultSet row = db.createStatement().executeQuery("SELECT total FROM invoice");
+            assertTrue(row.next());
+            assertEquals(995, row.getInt(1));
             assertThrows(LockLostException.class, paused::close);
         }
     }
