@@ -14,12 +14,13 @@ import (
 )
 
 func schedule(locks *tenure.Client, every time.Duration, report tenure.Job) error {
-	scheduler, err := gocron.NewScheduler()
+	scheduler, err := gocron.NewScheduler(gocron.WithStopTimeout(24 * time.Hour))
 	if err != nil {
 		return err
 	}
 	_, err = scheduler.NewJob(gocron.DurationJob(every), gocron.NewTask(func(ctx context.Context) {
-		if _, err := locks.Once(ctx, "report", every, report); err != nil {
+		// Shutdown cancels ctx, and no other machine would repeat the run.
+		if _, err := locks.Once(context.WithoutCancel(ctx), "report", every, report); err != nil {
 			log.Println("report:", err)
 		}
 	}))

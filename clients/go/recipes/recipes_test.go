@@ -53,6 +53,7 @@ func work(ctx context.Context, grant *tenure.Grant) error {
 	defer stop()
 	must(io.ReadAll(os.Stdin))
 	fmt.Println("valid:", grant.IsValid())
+	fmt.Println("context:", ctx.Err())
 	return ctx.Err()
 }
 
@@ -96,12 +97,14 @@ func TestPaymentWithoutAServerIs503(t *testing.T) {
 	expect(t, postPayment(startRecipe(t, "http", url).await("listening at ")), http.StatusServiceUnavailable)
 }
 
-func TestScheduledJobKeepsItsLockUntilItHasStoppedAfterASignal(t *testing.T) {
+func TestScheduledJobFinishesAfterASignal(t *testing.T) {
 	withEachSignal(t, func(t *testing.T, signal os.Signal, url string) {
 		service := startRecipe(t, "gocron", url)
 		service.await("working")
-		service.stopDuringWork(signal, url, "report")
-		service.await("report: context canceled")
+		expect(t, service.Process.Signal(signal), nil)
+		// Longer than the 10 s for which gocron waits by default.
+		service.endWorkAfter(11*time.Second, url, "report")
+		expect(t, service.await("context: "), "<nil>")
 		expect(t, service.Wait(), nil)
 		expectFree(t, url, "report")
 	})
@@ -185,13 +188,17 @@ func (p *process) await(text string) string {
 	return ""
 }
 
-// stopDuringWork checks that the lock is held until the work ends.
 func (p *process) stopDuringWork(signal os.Signal, url, name string) {
-	rival := must(tenure.New(tenure.WithURLs(url), tenure.WithAPIKey(key)))
-	defer rival.Close()
 	expect(p.t, p.Process.Signal(signal), nil)
 	p.await("stopping")
-	_, err := rival.Lock(context.Background(), name, tenure.WithWait(2*interval))
+	p.endWorkAfter(2*interval, url, name)
+}
+
+// endWorkAfter checks that the lock is held until the work ends.
+func (p *process) endWorkAfter(wait time.Duration, url, name string) {
+	rival := must(tenure.New(tenure.WithURLs(url), tenure.WithAPIKey(key)))
+	defer rival.Close()
+	_, err := rival.Lock(context.Background(), name, tenure.WithWait(wait))
 	expect(p.t, errors.Is(err, tenure.ErrHeld), true)
 	p.input.Close()
 	expect(p.t, p.await("valid: "), "true")
