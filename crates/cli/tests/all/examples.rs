@@ -123,7 +123,8 @@ impl Reader {
         // An HTTP error fails the example.
         std::fs::write(home.path().join(".curlrc"), "fail\nsilent\nshow-error\n").unwrap();
         let ports = BTreeMap::from([(SERVICE_PORT, serve())]);
-        let (exports, running) = ("export TENURE_TOKEN=17\n".to_owned(), Vec::new());
+        let exports = "export TENURE_TOKEN=17 TENURE_FULL_NAME=billing/42\n".to_owned();
+        let running = Vec::new();
         let reader = Reader { kind, url, database, home, exports, ports, event, running };
         reader.sql(prepared);
         reader

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::path::Path;
 use std::process::Command;
 
 use tenure_test_databases::postgres::Postgres;
@@ -40,7 +41,7 @@ fn documented_examples_run_on_every_database() {
         let call =
             help.lines().find(|line| line.trim().starts_with(kind.name()) && line.ends_with(';'));
         let (_, call) = call.unwrap().trim().rsplit_once("  ").unwrap();
-        reader.sql(call);
+        reader.sql(&format!("BEGIN; {call} COMMIT;"));
     }
 }
 
@@ -77,8 +78,7 @@ fn http_upstream_needs_no_ca_certificates() {
     let home = tempfile::tempdir().unwrap();
     std::fs::write(home.path().join("none"), "").unwrap();
     let guard = |upstream: &str| {
-        let mut command = clean(TENURE, home.path());
-        command.args(["guard", "http", "--listen", "127.0.0.1:0", "--upstream", upstream]);
+        let mut command = http_guard(upstream, home.path());
         command.env("SSL_CERT_FILE", "none").env("SSL_CERT_DIR", home.path());
         command
     };
@@ -89,25 +89,49 @@ fn http_upstream_needs_no_ca_certificates() {
     assert!(refused.stderr.contains("SSL_CERT_FILE"), "{}", refused.stderr);
 }
 
-/// The upstream is a Tenure server: any HTTP service will do.
-#[test]
-fn guard_proxy_rejects_stale_tokens() {
-    let upstream = Server::start();
-    let mut command = clean(TENURE, upstream.home.path());
-    command.args(["guard", "http", "--listen", "127.0.0.1:0", "--upstream", &upstream.url]);
-    let mut proxy = Process::start(&mut command);
+fn http_guard(upstream: &str, home: &Path) -> Command {
+    let mut command = clean(TENURE, home);
+    command.args(["guard", "http", "--listen", "127.0.0.1:0", "--upstream", upstream]);
+    command
+}
+
+/// Starts the proxy, sends it these tokens, and stops it.
+fn statuses<const N: usize>(command: &mut Command, tokens: [u64; N]) -> [String; N] {
+    let mut proxy = Process::start(command);
     let line = proxy.line();
-    let (_, url) = line.split_once(" serving at ").unwrap();
-    let status = |token: u64| {
-        let mut stream = TcpStream::connect(url.trim_start_matches("http://")).unwrap();
-        write!(stream, "GET /healthz HTTP/1.0\r\nTenure-Token: {token}\r\n\r\n").unwrap();
+    let (_, address) = line.split_once(" serving at http://").unwrap();
+    let statuses = tokens.map(|token| {
+        let mut stream = TcpStream::connect(address).unwrap();
+        let headers = format!("Tenure-Lock: a\r\nTenure-Token: {token}");
+        write!(stream, "GET /healthz HTTP/1.0\r\n{headers}\r\n\r\n").unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
         answer.split(' ').nth(1).unwrap().to_owned()
-    };
-    assert_eq!([status(18), status(17), status(18)], ["200", "412", "200"]);
+    });
     proxy.signal(rustix::process::Signal::TERM);
     assert_eq!(proxy.end().code, 0);
+    statuses
+}
+
+/// The upstream is a Tenure server: any HTTP service will do.
+#[test]
+fn guard_proxy_rejects_stale_tokens_also_after_a_start_in_another_directory() {
+    let (upstream, elsewhere) = (Server::start(), tempfile::tempdir().unwrap());
+    let mut proxy = http_guard(&upstream.url, upstream.home.path());
+    assert_eq!(statuses(&mut proxy, [18, 17, 18]), ["200", "412", "200"]);
+    assert_eq!(statuses(proxy.current_dir(&elsewhere), [17]), ["412"]);
+}
+
+#[test]
+fn marks_in_the_working_directory_need_the_flag() {
+    let upstream = Server::start();
+    let proxy = || http_guard(&upstream.url, upstream.home.path());
+    let flag = ["--marks", "tenure-marks"];
+    assert_eq!(statuses(proxy().args(flag), [18]), ["200"]);
+    let refused = run(&mut proxy());
+    assert_eq!(refused.code, 64, "{}", refused.stderr);
+    assert!(refused.stderr.contains("--marks"), "{}", refused.stderr);
+    assert_eq!(statuses(proxy().args(flag), [17]), ["412"]);
 }
 
 #[test]
