@@ -5,7 +5,7 @@
 //! use tenure_guard::sql;
 //!
 //! let mut transaction = pool.begin().await?;
-//! sql::accept(&mut *transaction, grant.name(), grant.token()).await?; // first of all
+//! sql::accept(&mut *transaction, grant.full_name(), grant.token()).await?; // first of all
 //! sqlx::query("UPDATE invoice SET total = 995 WHERE id = 42").execute(&mut *transaction).await?;
 //! transaction.commit().await?; // the token and the total, or neither
 //! # Ok(())
@@ -38,32 +38,36 @@ pub trait Dialect: Database {
     #[doc(hidden)]
     const SCRIPT: &'static str;
 
+    /// Whether the procedure refuses a call outside a transaction.
     #[doc(hidden)]
-    async fn call<'c, E>(executor: E, lock: &str, token: i64) -> Result<(), sqlx::Error>
-    where
-        E: Executor<'c, Database = Self>;
+    const NEEDS_TRANSACTION: bool;
+
+    #[doc(hidden)]
+    async fn call(connection: &mut Self::Connection, lock: &str, token: i64) -> sqlx::Result<()>;
 }
 
 macro_rules! dialect {
-    ($feature:literal, $database:ty, $script:literal, $call:literal) => {
+    ($feature:literal, $database:ty, $script:literal, $needs_transaction:literal, $call:literal) => {
         #[cfg(feature = $feature)]
         #[async_trait]
         impl Dialect for $database {
             const SCRIPT: &'static str = include_str!($script);
+            const NEEDS_TRANSACTION: bool = $needs_transaction;
 
-            async fn call<'c, E>(executor: E, lock: &str, token: i64) -> Result<(), sqlx::Error>
-            where
-                E: Executor<'c, Database = Self>,
-            {
-                query($call).bind(lock).bind(token).execute(executor).await.map(drop)
+            async fn call(
+                connection: &mut Self::Connection,
+                lock: &str,
+                token: i64,
+            ) -> sqlx::Result<()> {
+                query($call).bind(lock).bind(token).execute(connection).await.map(drop)
             }
         }
     };
 }
 
-dialect!("postgres", sqlx::Postgres, "sql/postgres.sql", "SELECT tenure_guard($1, $2)");
-dialect!("mysql", sqlx::MySql, "sql/mysql.sql", "CALL tenure_guard(?, ?)");
-dialect!("sqlite", sqlx::Sqlite, "sql/sqlite.sql", "INSERT INTO tenure_guard VALUES (?, ?)");
+dialect!("postgres", sqlx::Postgres, "sql/postgres.sql", false, "SELECT tenure_guard($1, $2)");
+dialect!("mysql", sqlx::MySql, "sql/mysql.sql", true, "CALL tenure_guard(?, ?)");
+dialect!("sqlite", sqlx::Sqlite, "sql/sqlite.sql", false, "INSERT INTO tenure_guard VALUES (?, ?)");
 
 /// The SQL that creates the table and the procedure, for the command-line client (`psql`, `mysql`, `sqlite3`)
 /// of this URL's database. `None` if this crate was built without support for that database.
@@ -79,7 +83,7 @@ pub fn script(url: &str) -> Option<&'static str> {
     }
 }
 
-/// Creates the table and the procedure if they are missing.
+/// Creates the table if it is missing, and creates or replaces the procedure. The marks stay.
 pub fn install(url: &str) -> BoxFuture<'_, Result<(), NotInstalled>> {
     Box::pin(connect_and_install(url))
 }
@@ -179,35 +183,49 @@ fn statements(script: &'static str) -> impl Iterator<Item = &'static str> {
 /// Call it first in the transaction: it waits for the transaction of an earlier holder, so data read before
 /// may be outdated. After any error, roll back. PostgreSQL enforces that, the other databases do not.
 ///
-/// On a pool, or on a connection without a transaction, the token is compared and remembered, but later
-/// writes are not protected.
-pub async fn accept<'c, E>(executor: E, lock: &LockName, token: Token) -> Result<(), NotAccepted>
+/// The transaction must be one of sqlx, from `begin` or `begin_with`. Any other connection is refused with
+/// [`NotAccepted::Unavailable`]. To send a token without a write, call [`Fenced::accept`] on a pool.
+pub async fn accept<C>(connection: &mut C, lock: &LockName, token: Token) -> Result<(), NotAccepted>
 where
-    E: Executor<'c>,
-    E::Database: Dialect,
+    C: Connection,
+    C::Database: Dialect,
 {
-    let number = i64::try_from(token.get()).expect("tokens are below 2^53");
-    let called = E::Database::call(executor, lock.as_str(), number).await;
-    called.map_err(|error| match &error {
-        sqlx::Error::Database(database_error) if database_error.message().contains(STALE) => {
-            NotAccepted::stale(lock, token)
-        }
-        // An error reported by the database means that the statement was rolled back.
-        sqlx::Error::Database(_) | sqlx::Error::PoolTimedOut | sqlx::Error::PoolClosed => {
-            NotAccepted::Unavailable(error.into())
-        }
-        _ => NotAccepted::Unknown(error.into()),
-    })
+    if !connection.is_in_transaction() {
+        let why = "the guard protects only the writes of its transaction: call `begin` first";
+        return Err(NotAccepted::Unavailable(why.into()));
+    }
+    call::<C::Database>(connection, lock, token).await
 }
 
 /// Marks in a database, for guards of other resources: several processes that serve one resource can share
 /// them.
 #[async_trait]
-impl<D: Dialect> Fenced for Pool<D>
-where
-    for<'c> &'c mut D::Connection: Executor<'c, Database = D>,
-{
+impl<D: Dialect> Fenced for Pool<D> {
     async fn accept(&self, lock: &LockName, token: Token) -> Result<(), NotAccepted> {
-        accept(self, lock, token).await
+        let unavailable = |error: sqlx::Error| NotAccepted::Unavailable(error.into());
+        // Without a transaction, a pause of this process keeps no row locked.
+        if !D::NEEDS_TRANSACTION {
+            let mut connection = self.acquire().await.map_err(unavailable)?;
+            return call::<D>(&mut connection, lock, token).await;
+        }
+        let mut transaction = self.begin().await.map_err(unavailable)?;
+        call::<D>(&mut transaction, lock, token).await?;
+        transaction.commit().await.map_err(|error| NotAccepted::Unknown(error.into()))
     }
+}
+
+async fn call<D: Dialect>(
+    connection: &mut D::Connection,
+    lock: &LockName,
+    token: Token,
+) -> Result<(), NotAccepted> {
+    let number = i64::try_from(token.get()).expect("tokens are below 2^53");
+    D::call(connection, lock.as_str(), number).await.map_err(|error| match &error {
+        sqlx::Error::Database(database_error) if database_error.message().contains(STALE) => {
+            NotAccepted::stale(lock, token)
+        }
+        // An error reported by the database means that the statement was rolled back.
+        sqlx::Error::Database(_) => NotAccepted::Unavailable(error.into()),
+        _ => NotAccepted::Unknown(error.into()),
+    })
 }

@@ -1,6 +1,7 @@
--- Fencing guard of Tenure for MariaDB and MySQL. Once per database; running it again changes nothing.
+-- Fencing guard of Tenure for MariaDB and MySQL. Once per database; running it again replaces the procedure.
 -- In the transaction that writes, before anything else:  CALL tenure_guard('billing/42', 17);
 -- A stale token raises an error of SQLSTATE TN412. It ends the statement only: the program must roll back.
+-- A call outside a transaction raises an error of SQLSTATE TN428.
 DELIMITER //
 
 CREATE TABLE IF NOT EXISTS tenure_marks (
@@ -21,6 +22,11 @@ BEGIN
   DECLARE is_accepted BOOLEAN DEFAULT FALSE;
   DECLARE explanation VARCHAR(128) DEFAULT
     CONCAT('tenure_guard: stale token ', lock_token, ': a higher one was accepted of this lock');
+  -- In autocommit mode, and only there, a savepoint is forgotten at once. MySQL has no @@in_transaction.
+  DECLARE EXIT HANDLER FOR 1305 SIGNAL SQLSTATE 'TN428' SET MESSAGE_TEXT =
+    'tenure_guard: not in a transaction: put this call, your reads and your writes between BEGIN and COMMIT';
+  SAVEPOINT tenure_guard;
+  RELEASE SAVEPOINT tenure_guard;
   INSERT INTO tenure_marks (name, token) VALUES (name_bytes, lock_token)
     ON DUPLICATE KEY UPDATE token = GREATEST(token, lock_token);
   SELECT token <= lock_token INTO is_accepted FROM tenure_marks WHERE name = name_bytes FOR UPDATE;

@@ -1,5 +1,6 @@
 -- Fencing guard of Tenure for PostgreSQL. Once per database; running it again changes nothing.
--- In the transaction that writes, before anything else:  SELECT tenure_guard('billing/42', 17);
+-- Before the first read:         SELECT tenure_guard('billing/42', 17);
+-- In each statement that writes: UPDATE invoice SET total = 995 FROM tenure_guard('billing/42', 17) WHERE id = 42;
 -- A stale token raises an error of SQLSTATE TN412, and PostgreSQL lets the transaction do nothing more.
 
 CREATE TABLE IF NOT EXISTS tenure_marks (

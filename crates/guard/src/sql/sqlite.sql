@@ -1,5 +1,6 @@
 -- Fencing guard of Tenure for SQLite. Once per file; running it again changes nothing.
--- In the transaction that writes, before anything else:  INSERT INTO tenure_guard VALUES ('billing/42', 17);
+-- Before the first read:         INSERT INTO tenure_guard VALUES ('billing/42', 17);
+-- In each statement that writes: WHERE id = 42 AND 17 = (SELECT token FROM tenure_marks WHERE name = 'billing/42')
 -- A stale token is an error. It ends the statement only: the program must roll back.
 
 -- On macOS, commits survive a power failure only with this. Each connection that writes must set it.

@@ -48,6 +48,9 @@ trait Client: Dialect {
 
     /// Whether the statement returns a row.
     async fn run(transaction: &mut Transaction<'static, Self>, statement: String) -> bool;
+
+    /// Whether the statement succeeds in autocommit mode.
+    async fn run_alone(pool: &Pool<Self>, statement: &'static str) -> bool;
 }
 
 macro_rules! tested {
@@ -65,6 +68,10 @@ macro_rules! tested {
             async fn run(transaction: &mut Transaction<'static, Self>, statement: String) -> bool {
                 let run = raw_sql(AssertSqlSafe(statement)).fetch_all(&mut **transaction);
                 !run.await.unwrap().is_empty()
+            }
+
+            async fn run_alone(pool: &Pool<Self>, statement: &'static str) -> bool {
+                raw_sql(statement).execute(pool).await.is_ok()
             }
         }
 
@@ -84,6 +91,21 @@ macro_rules! tested {
             #[tokio::test]
             async fn a_mark_is_rolled_back_with_its_transaction() {
                 super::a_mark_is_rolled_back_with_its_transaction::<$database>(&$url).await;
+            }
+
+            #[tokio::test]
+            async fn token_without_a_write_is_stored() {
+                super::token_without_a_write_is_stored::<$database>(&$url).await;
+            }
+
+            #[tokio::test]
+            async fn connection_without_a_transaction_is_refused() {
+                super::connection_without_a_transaction_is_refused::<$database>(&$url).await;
+            }
+
+            #[tokio::test]
+            async fn recipe_passes_no_late_write_in_autocommit_mode() {
+                super::recipe_passes_no_late_write_in_autocommit_mode::<$database>(&$url).await;
             }
 
             #[tokio::test]
@@ -121,8 +143,8 @@ async fn prepared<D: Client>(url: &str) -> Pool<D> {
     let pool = PoolOptions::<D>::new().max_connections(8).connect(url).await.unwrap();
     let mut transaction = pool.begin().await.unwrap();
     for statement in [
-        "CREATE TABLE invoice (total BIGINT, token BIGINT, overtaken BIGINT)",
-        "INSERT INTO invoice VALUES (0, 0, 0)",
+        "CREATE TABLE invoice (id BIGINT, total BIGINT, token BIGINT, overtaken BIGINT)",
+        "INSERT INTO invoice VALUES (42, 0, 0, 0)",
     ] {
         D::run(&mut transaction, statement.into()).await;
     }
@@ -181,6 +203,39 @@ async fn a_mark_is_rolled_back_with_its_transaction<D: Client>(url: &str) {
     transaction.commit().await.unwrap();
 }
 
+async fn token_without_a_write_is_stored<D: Client>(url: &str) {
+    let pool = prepared::<D>(url).await;
+    pool.accept(&lock("a"), Token::new(18)).await.unwrap();
+    let late = pool.accept(&lock("a"), Token::new(17)).await;
+    assert!(is_stale(&late), "{late:?}");
+    pool.accept(&lock("a"), Token::new(19)).await.unwrap();
+}
+
+async fn connection_without_a_transaction_is_refused<D: Client>(url: &str) {
+    let mut connection = prepared::<D>(url).await.acquire().await.unwrap();
+    let refused = sql::accept(&mut *connection, &lock("a"), Token::new(17)).await.unwrap_err();
+    assert!(refused.to_string().contains("call `begin` first"), "{refused}");
+}
+
+/// The holder is paused before the recipe's last statement, which writes.
+async fn recipe_passes_no_late_write_in_autocommit_mode<D: Client>(url: &str) {
+    let blocks = include_str!("../../../../docs/learn/fencing.md").split("```sql\n-- ");
+    let mut recipes = blocks.filter_map(|block| block.split_once('\n'));
+    let (_, recipe) = recipes.find(|(databases, _)| databases.contains(D::NAME)).unwrap();
+    let (_, recipe) = recipe.split_once("BEGIN;").unwrap();
+    let (recipe, _) = recipe.split_once(";\nCOMMIT;").unwrap();
+    let (before_pause, write) = recipe.rsplit_once(';').unwrap();
+
+    let pool = prepared::<D>(url).await;
+    let continues = D::run_alone(&pool, before_pause).await;
+    assert_eq!(continues, D::NAME != "MySQL", "only that database can tell the mode");
+    pool.accept(&lock("billing/42"), Token::new(18)).await.unwrap();
+    if continues {
+        D::run_alone(&pool, write).await;
+    }
+    assert!(sees(&mut pool.begin().await.unwrap(), "total = 0").await);
+}
+
 async fn no_write_follows_one_with_a_higher_token<D: Client>(url: &str) {
     const WRITERS: u64 = 20;
     let pool = prepared::<D>(url).await;
@@ -235,9 +290,27 @@ fn printed_script_runs_in_the_database_clients() {
 
     let database = MARIADB.fresh_database().unwrap();
     MARIADB.sql(&database, sql::script("mysql:").unwrap()).unwrap();
-    MARIADB.sql(&database, "CALL tenure_guard('a', 2)").unwrap();
-    let refused = MARIADB.sql(&database, "CALL tenure_guard('a', 1)").unwrap_err().to_string();
-    assert!(refused.contains("(TN412)"), "{refused}");
+    MARIADB.sql(&database, "BEGIN; CALL tenure_guard('a', 2); COMMIT").unwrap();
+    let refused = MARIADB.sql(&database, "BEGIN; CALL tenure_guard('a', 1)").unwrap_err();
+    assert!(refused.to_string().contains("(TN412)"), "{refused}");
+}
+
+#[tokio::test]
+async fn mariadb_refuses_a_call_only_in_autocommit_mode() {
+    let url = mariadb();
+    sql::install(&url).await.unwrap();
+    let (_, database) = url.rsplit_once('/').unwrap();
+    let call = |before, token| {
+        MARIADB.sql(database, &format!("{before} CALL tenure_guard('a', {token}); COMMIT"))
+    };
+    for before in ["", "BEGIN; COMMIT;"] {
+        let refused = call(before, 18).unwrap_err();
+        assert!(refused.to_string().contains("(TN428)"), "{refused}");
+    }
+    // The refused token has left no mark.
+    for before in ["BEGIN;", "SET autocommit = 0;"] {
+        call(before, 17).unwrap();
+    }
 }
 
 #[tokio::test]

@@ -15,13 +15,18 @@ use crate::output::{Output, clean};
 /// Protect a SQL database: compare the token in the transaction that writes
 ///
 /// Creates the table `tenure_marks` and the procedure `tenure_guard`, which a program in any
-/// language calls first in its transaction:
+/// language calls first in its transaction, with the full name of the lock and its token:
 ///
 ///   PostgreSQL      SELECT tenure_guard('billing/42', 17);
 ///   MariaDB, MySQL  CALL tenure_guard('billing/42', 17);
 ///   SQLite          INSERT INTO tenure_guard VALUES ('billing/42', 17);
 ///
-/// The call fails if a higher token was accepted: roll back and stop. See docs/learn/fencing.md.
+/// The call fails if a higher token was accepted: roll back and stop. MariaDB and MySQL refuse
+/// it outside a transaction. In PostgreSQL and SQLite, check again in each statement that writes:
+///
+///   UPDATE invoice SET total = 995 FROM tenure_guard('billing/42', 17) WHERE id = 42;
+///
+/// That is the form for PostgreSQL. See docs/learn/fencing.md.
 ///
 /// Exit status: 0 done; 64 wrong URL or missing file; 69 no response; 77 user or statement rejected.
 #[derive(Args, Debug)]
@@ -35,7 +40,7 @@ pub(crate) struct SqlGuardArgs {
     /// The database that you write to, not the one with the locks: postgres://…, mysql://…, sqlite:FILE
     #[arg(long, value_name = "URL", env = "TENURE_GUARD_URL", hide_env_values = true)]
     url: String,
-    /// Create the table and the procedure, unless they exist
+    /// Create the table and the procedure, or replace the procedure and keep the tokens
     #[arg(long, required_unless_present = "show", conflicts_with = "show")]
     install: bool,
     /// Print the SQL for the kind of database in --url
