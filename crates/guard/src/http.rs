@@ -14,8 +14,8 @@
 //! # }
 //! ```
 //!
-//! `Tenure-Lock` names the lock; without it, the path without its first slash does (`invoices/42`). Both are
-//! percent-encoded. GET, HEAD and OPTIONS need no token; other methods without one get a 428 response.
+//! `Tenure-Lock` has the full name of the lock, percent-encoded. A request that lacks one of the two headers gets
+//! a 428 response, but GET, HEAD and OPTIONS may come without both.
 //!
 //! A 503 response means that the request did not reach the service, a 504 that it may have been executed.
 //! After a 504 the service may still be working on the request when the next holder's arrives, and no proxy
@@ -161,8 +161,9 @@ enum Refused {
     NotAccepted(NotAccepted),
     /// Requests with lower tokens are still in flight.
     Busy,
-    MissingToken,
-    /// The header or path that is invalid, and why.
+    /// A header is missing.
+    Incomplete,
+    /// The header that is invalid, and why.
     Invalid(&'static str, String),
 }
 
@@ -189,12 +190,14 @@ impl IntoResponse for Refused {
             Refused::Busy => unavailable(
                 "a request of an earlier holder of the lock is still in progress; try again".into(),
             ),
-            Refused::MissingToken => problem(
+            Refused::Incomplete => problem(
                 Code::ConditionRequired,
                 StatusCode::PRECONDITION_REQUIRED,
-                "Token required",
+                "Lock and token required",
                 format!(
-                    "send the header `{}` with the fencing token of your lock",
+                    "send the header `{}` with the full name of your lock, and `{}` with its \
+                     fencing token",
+                    fenced_request::LOCK,
                     fenced_request::TOKEN
                 ),
             ),

@@ -42,8 +42,8 @@ async fn guard(upstream: SocketAddr, marks: &Path, response_timeout: Duration) -
 
 async fn send(to: SocketAddr, token: u64, body: &str) -> Response {
     let request = Client::new().put(format!("http://{to}/invoices/42"));
-    let request = request.header("Tenure-Token", token).body(body.to_owned());
-    request.send().await.unwrap()
+    let request = request.header("Tenure-Lock", "billing/42").header("Tenure-Token", token);
+    request.body(body.to_owned()).send().await.unwrap()
 }
 
 async fn problem(answer: Response) -> (u16, String) {
@@ -92,6 +92,19 @@ async fn layer_guards_an_axum_service() {
     let metrics = reqwest::get(format!("http://{metrics}/metrics")).await.unwrap();
     let metrics = metrics.text().await.unwrap();
     assert!(metrics.contains("\ntenure_fenced_rejections_total{guard=\"http\"} 1\n"), "{metrics}");
+}
+
+#[tokio::test]
+async fn late_write_is_refused_on_another_path() {
+    let directory = tempfile::tempdir().unwrap();
+    let upstream = start(Router::new().fallback(async || ())).await;
+    let guard = guard(upstream, directory.path(), LONG_TIMEOUT).await;
+    assert_eq!(send(guard, 18, "new").await.status(), StatusCode::OK);
+    let url = format!("http://{guard}/invoices/42/total");
+    let late = || Client::new().put(&url).header("Tenure-Token", 17);
+    assert_eq!(problem(late().send().await.unwrap()).await.0, 428);
+    let named = late().header("Tenure-Lock", "billing/42");
+    assert_eq!(problem(named.send().await.unwrap()).await.0, 412);
 }
 
 /// A service whose writes finish when the test notifies it, and a channel that reports those that began.
@@ -183,7 +196,8 @@ async fn bodies_stream_both_ways() {
     let guard = guard(upstream, directory.path(), LONG_TIMEOUT).await;
     let (chunks, body) = mpsc::channel::<Result<Vec<u8>, std::io::Error>>(1);
     let body = futures::stream::unfold(body, async |mut body| Some((body.recv().await?, body)));
-    let request = Client::new().post(format!("http://{guard}/a")).header("Tenure-Token", 1);
+    let request = Client::new().post(format!("http://{guard}/a"));
+    let request = request.header("Tenure-Lock", "a").header("Tenure-Token", 1);
     let mut answer = request.body(reqwest::Body::wrap_stream(body)).send().await.unwrap();
     // Each chunk comes back before the next one is sent.
     for number in 0..CHUNKS {
