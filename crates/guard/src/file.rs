@@ -6,7 +6,7 @@
 //! use tenure_guard::file::Marks;
 //!
 //! let marks = Marks::open("/srv/reports/.marks")?;
-//! marks.write(grant.name(), grant.token(), "/srv/reports/today.csv", b"total\n995\n")?;
+//! marks.write(grant.full_name(), grant.token(), "/srv/reports/today.csv", b"total\n995\n")?;
 //! # Ok(())
 //! # }
 //! ```

@@ -10,7 +10,8 @@
 //! | equal | accepted: the same holder continues |
 //! | higher, or no mark yet | accepted, and the mark is raised |
 //!
-//! `docs/learn/fencing.md` shows which guard to choose, with examples.
+//! Give a guard the *full* name of the lock, `Grant::full_name`, which is the same for all its holders, whatever prefix
+//! their URLs have. `docs/learn/fencing.md` shows which guard to choose, with examples.
 //!
 //! # How they work
 //!

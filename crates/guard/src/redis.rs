@@ -6,7 +6,7 @@
 //!
 //! let client = redis::Client::open("redis://127.0.0.1")?;
 //! let guard = Guard::new(client.get_multiplexed_async_connection().await?);
-//! let (lock, token) = (grant.name(), grant.token());
+//! let (lock, token) = (grant.full_name(), grant.token());
 //! guard.write::<()>(lock, token, "SET", "{billing/42}:total", 995).await?;
 //! # Ok(())
 //! # }
