@@ -91,7 +91,10 @@ impl Sender {
     async fn as_message(&mut self, document: &[u8]) -> Option<String> {
         self.call(Method::POST, "/v1/topics/t", document).await?;
         loop {
-            let event = self.messages.next().await.unwrap().unwrap();
+            let mut event = Vec::new();
+            while !event.ends_with(b"\n\n") {
+                event.extend(self.messages.next().await.unwrap().unwrap());
+            }
             if event.starts_with(b"event: message") {
                 return Some(String::from_utf8_lossy(&event).replace("\ndata: ", ""));
             }

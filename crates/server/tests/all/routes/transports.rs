@@ -76,7 +76,14 @@ impl Api {
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(connect().await));
         let (mut sender, connection) = handshake.await.unwrap();
         tokio::spawn(connection);
-        let response = sender.send_request(Request::from_parts(head, Body::from(body))).await;
+        // hyper gives up a request whose body ends before its stated length.
+        let body = match head.headers.get(header::CONTENT_LENGTH) {
+            Some(length) if *length != body.len().to_string() => Body::from_stream(
+                stream::iter([Ok::<_, Infallible>(body)]).chain(stream::pending()),
+            ),
+            _ => Body::from(body),
+        };
+        let response = sender.send_request(Request::from_parts(head, body)).await;
         response.unwrap().map(Body::new)
     }
 }
