@@ -1,8 +1,10 @@
 //! The changes feed, and the events of a session.
 
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
 use tenure_core::{
     Action, KeyName, LockName, Note, Owner, Prefix, Reason, RowKey, SessionId, TableName, Token,
     Topic,
@@ -135,6 +137,26 @@ pub enum ChangeEvent {
 }
 
 impl ChangeEvent {
+    /// Reads the JSON of a change. Unlike `Deserialize`, this keeps its values as they were written.
+    ///
+    /// # Errors
+    /// If the text is not a change of a known kind.
+    pub fn parse(text: &str) -> Result<Self, serde_json::Error> {
+        let mut members: BTreeMap<String, &RawValue> = serde_json::from_str(text)?;
+        let mut take = |name: &str| {
+            let text = members.remove(name)?.get();
+            Some((text != "null").then(|| Json::of_text(text)))
+        };
+        let (new, old) = (take("value").flatten(), take("previous"));
+        let mut change = serde_json::from_str(&serde_json::to_string(&members)?)?;
+        match &mut change {
+            ChangeEvent::Row { value, previous, .. } => (*value, *previous) = (new, old),
+            ChangeEvent::Resource { value, .. } => *value = new,
+            ChangeEvent::Lock { .. } => {}
+        }
+        Ok(change)
+    }
+
     /// When it was committed, by the clock of the server that ordered it.
     pub fn at(&self) -> Option<Timestamp> {
         match self {

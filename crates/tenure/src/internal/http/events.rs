@@ -209,9 +209,9 @@ fn feed_event(event: ServerSentEvent) -> Option<FeedEvent> {
     let cursor = event.id?;
     match event.name.as_str() {
         // Unknown kinds of changes, from later servers, are ignored.
-        "change" => serde_json::from_str::<ChangeEvent>(&event.data)
-            .ok()
-            .map(|change| FeedEvent::Change(cursor, change)),
+        "change" => {
+            ChangeEvent::parse(&event.data).ok().map(|change| FeedEvent::Change(cursor, change))
+        }
         "resync" => Some(FeedEvent::Resync(cursor)),
         "" => Some(FeedEvent::Position(cursor)),
         _ => None,
@@ -243,6 +243,24 @@ mod tests {
 
     const STREAM: &str = ": hello\n\nid: 1-2\nevent: change\ndata: {\"a\":1}\n\n: keep-alive\nid: 1-3\n\n\
                           event: end\r\ndata: x\r\ndata: y\r\n\r\n";
+
+    #[test]
+    fn values_of_a_change_stay_as_they_were_written() {
+        // Servers before 0.8.0 accept the reserved member.
+        let written =
+            r#"{"b":123456789012345678901234567890,"$serde_json::private::RawValue":1.10}"#;
+        let data = format!(
+            r#"{{"kind":"row","table":"t","key":"k","action":"set","revision":2,"value":{written},"previous":null}}"#
+        );
+        let event =
+            feed_event(ServerSentEvent { id: Some("1-2".into()), name: "change".into(), data });
+        let Some(FeedEvent::Change(_, ChangeEvent::Row { value: Some(value), previous, .. })) =
+            event
+        else {
+            panic!("the change is missing")
+        };
+        assert_eq!((value.as_str(), previous), (written, Some(None)));
+    }
 
     #[test]
     fn events_are_read_from_bytes_in_any_pieces() {
