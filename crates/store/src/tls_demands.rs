@@ -42,7 +42,7 @@ pub(crate) fn variable(name: &str) -> Option<String> {
 
 /// Logs if the URL names an authority that MySQL's own client would not use either (`tls_warning`).
 pub(crate) fn log_unused_authority(url: &StoreUrl) {
-    if let ("mysql", Preferred | Required, Some(file)) =
+    if let ("mysql", Preferred, Some(file)) =
         (url.driver.as_str(), Encryption::of(url), url.option("ca"))
     {
         let notice =

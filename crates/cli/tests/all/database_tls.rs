@@ -251,12 +251,12 @@ fn guard_is_installed_in_mariadb_with_a_certificate() {
     let client = Client { home, url, password: server.password.clone() };
     // Client and server race to close the socket.
     let socket = format!("?socket={}\n", server.server.directory().join("socket").display());
-    let cases = socket.repeat(3) + "?ssl-mode=required&ssl-ca=missing&tls-version=TLSv1.2,TLSv1.3";
+    let cases = socket.repeat(3) + "?ssl-mode=required&tls-version=TLSv1.2,TLSv1.3";
     assert_all(&cases, |case| {
         let done = client.tenure(GUARD, case);
         (done.code == 0, done)
     });
     client.assert_guard_shows_url(69, "tls=require", "?sslaccept=strict");
-    let said = client.tenure("ls", "?useSSL=true&ssl-ca=ca.pem").stderr;
+    let said = client.tenure("ls", "?ssl-mode=preferred&ssl-ca=ca.pem").stderr;
     assert!(said.contains("accepts any certificate"), "{said}");
 }

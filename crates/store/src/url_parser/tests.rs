@@ -25,6 +25,8 @@ fn urls_of_other_clients_are_translated() {
         postgres://?host=a,b&port=1,2&user=u&password=p&dbname=d => postgres://u@a:1,b:2/d
         postgresql://u@:7/d?host=/run => postgres://u@%2Frun:7/d
         mysql://h/d?ssl-mode=REQUIRED => mysql://h/d tls=require
+        mysql://h/d?ssl-mode=REQUIRED&ssl-ca=a => mysql://h/d ca=a tls=on
+        postgres://h/d?tls=require&ca=a => postgres://h/d ca=a tls=on
         mysql://h/d?sslaccept=strict => mysql://h/d tls=on
         mysql://h/d?ssl={"rejectUnauthorized":true} => mysql://h/d tls=on
         mysql+pymysql://h/d?charset=utf8&ssl_ca=a => mysql://h/d ca=a tls=on

@@ -69,7 +69,7 @@ pub(super) fn translate_options(
     if strictest >= Encryption::Required {
         reject_impossible(&demands, strictest, variable.map(|(name, _)| *name))?;
         let is_of_libpq = url.driver == "postgres" && (!has_own_mode || variable.is_some());
-        if is_of_libpq && find_libpq_authority(url, environment) {
+        if url.option("ca").is_some() || is_of_libpq && find_libpq_authority(url, environment) {
             strictest = Encryption::Verified;
         }
     }
@@ -141,9 +141,9 @@ fn implied_by_files(url: &StoreUrl) -> Option<Encryption> {
     })
 }
 
-/// Whether libpq would find an authority, with which it also verifies for `require`. Adds its default file to the URL.
+/// Whether libpq would find an authority outside the URL, with which it also verifies for `require`. Adds its default file to the URL.
 fn find_libpq_authority(url: &mut StoreUrl, environment: Environment<'_>) -> bool {
-    if url.option("ca").is_some() || environment("PGSSLROOTCERT").is_some() {
+    if environment("PGSSLROOTCERT").is_some() {
         return true;
     }
     let file = environment("HOME").map(|home| format!("{home}/.postgresql/root.crt"));
