@@ -19,8 +19,6 @@ use crate::invitation::{DAMAGED, Invitation};
 use crate::output::{self, clean};
 use crate::pending_file::{PendingFile, cannot_write};
 
-/// Beside `client.toml`, like the key.
-const CA_FILE: &str = "login.crt";
 const OVERRIDING_VARIABLES: [&str; 4] =
     ["TENURE_URL", "TENURE_API_KEY", "TENURE_API_KEY_FILE", "TENURE_CA"];
 
@@ -53,9 +51,10 @@ pub(crate) fn run(arguments: &LoginArgs, global: &Global) -> Result<(), Failure>
     let settings =
         PendingFile::create(&path, arguments.overwrite || new == old)?.with_text(&new)?;
     let beside =
-        |name, text: &str| PendingFile::create(&directory.join(name), true)?.with_text(text);
-    let key = beside(key_file.as_str(), &invitation.api_key)?;
-    let ca = invitation.ca.as_deref().map(|ca| beside(CA_FILE, ca)).transpose()?;
+        |name: &str, text: &str| PendingFile::create(&directory.join(name), true)?.with_text(text);
+    let key = beside(&key_file, &invitation.api_key)?;
+    let ca =
+        invitation.ca.as_deref().map(|ca| beside(&ca_file_beside(&key_file), ca)).transpose()?;
     let ca_file = ca.as_ref().map(|ca| ca.temporary.path().to_owned());
     let is_invited = arguments.invitation.is_some();
     let connection = match is_invited {
@@ -140,7 +139,7 @@ fn settings(text: &str, invitation: &Invitation) -> (String, String) {
     let key_file = if old("url").is_some_and(|url| !config::are_servers_among(&invitation.url, url))
     {
         table.remove("headers");
-        // After `tenure env`, programs send what is in the old file to the old servers.
+        // After `tenure env`, programs use the old files for the old servers.
         let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&invitation.url);
         format!("{hash:x}-{LOGIN_KEY_FILE}")
     } else {
@@ -150,8 +149,14 @@ fn settings(text: &str, invitation: &Invitation) -> (String, String) {
     table.retain(|name, _| !matches!(name, "api_key" | "ca"));
     table.insert("url".into(), invitation.url.as_str().into());
     table.insert("api_key_file".into(), key_file.as_str().into());
-    table.extend(invitation.ca.as_ref().map(|_| ("ca".to_owned(), CA_FILE.into())));
+    table.extend(
+        invitation.ca.as_ref().map(|_| ("ca".to_owned(), ca_file_beside(&key_file).into())),
+    );
     (table.to_string(), key_file)
+}
+
+fn ca_file_beside(key_file: &str) -> String {
+    key_file.replace(LOGIN_KEY_FILE, "login.crt")
 }
 
 fn report(connection: &Connection, key: &str, file: &Path) -> Result<(), Failure> {
@@ -172,4 +177,18 @@ fn report(connection: &Connection, key: &str, file: &Path) -> Result<(), Failure
         ));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_login_to_other_servers_keeps_the_old_certificate() {
+        let invitation =
+            |url: &str| Invitation { url: url.into(), api_key: "k".into(), ca: Some("c".into()) };
+        let (first, _) = settings("", &invitation("https://a"));
+        let (second, _) = settings(&first, &invitation("https://b"));
+        assert!(first.contains("\"login.crt") && second.contains("-login.crt"), "{first}{second}");
+    }
 }
