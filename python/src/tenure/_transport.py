@@ -513,6 +513,7 @@ def _error_of(response: Response, server: Server, credentials: Credentials) -> E
     lacks_key = not credentials.has_key and str(error).startswith("no API key")
     if response.status == 401 and isinstance(error, RequestError) and lacks_key:
         text = "no API key: set TENURE_API_KEY_FILE, `api_key=`, or api_key_file in client.toml"
+        text += "; the key of a login goes only to its own servers"
         if server.is_encrypted:
             text += "; if the server expects a client certificate instead, set TENURE_CERT and TENURE_KEY"
         text += credentials.settings.forbidden_hint()

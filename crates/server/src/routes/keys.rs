@@ -182,8 +182,8 @@ fn reject_outliving(
     match own.map_or(Some(Duration::ZERO), |own| own.expires_in) {
         Some(left) if expires_in.is_none_or(|span| span > left) => {
             let detail = format!(
-                "`expires` must be at most {}s, because your own key expires then: for a longer time, use a key \
-                 that does not expire",
+                "your own key expires in {}s, so it cannot get a secret that is valid for longer: give a shorter \
+                 `expires`, or use a key that does not expire",
                 left.as_secs()
             );
             Err(Error::field("expires", BadReason::Range, detail))
