@@ -42,7 +42,8 @@ func WithSchedule(expression string) LockOption {
 	return func(t *terms) { t.job.schedule = expression }
 }
 
-// WithTimeZone sets the zone of [WithSchedule], such as "Europe/Berlin". The default is UTC.
+// WithTimeZone sets the zone of [WithSchedule], such as "Europe/Berlin". The default is the job's stored zone, or
+// [time.Local] for a new job.
 func WithTimeZone(name string) LockOption { return func(t *terms) { t.job.timeZone = name } }
 
 // WithRetries lets [Client.Once] repeat an earlier call's run that had no success, up to n times in its period.

@@ -6,6 +6,9 @@ import (
 	"errors"
 	"net/url"
 	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
 	"time"
 
 	"tenure.invalid/tenure/internal/wire"
@@ -13,6 +16,8 @@ import (
 
 // errStartOver means that the session, the ID or the grant of a start has ended before its job could begin.
 var errStartOver = errors.New("the job's lock was lost before the run could begin, so the job has not run")
+
+var zoneDirectory = regexp.MustCompile(`.*/zoneinfo[^/]*/(posix/)?`)
 
 // A run is one call of [Client.Once] at a server that stores jobs. It has a session of its own. The caller's goroutine
 // starts it, and then another one ends it.
@@ -94,6 +99,11 @@ func (r *run) awaitDecision(ctx context.Context) (*holding, error) {
 		}
 		return nil, err
 	}
+	if plan.NeedsTimeZone {
+		if r.body.TimeZone = zoneName(time.Now()); r.body.TimeZone == "" {
+			return nil, errors.New(`the time zone of this machine has no known name: give one, as in WithTimeZone("Europe/Berlin")`)
+		}
+	}
 	r.applyPlan(plan)
 	for failures := 0; ; {
 		next := r.earliestNextStart()
@@ -138,7 +148,7 @@ func (r *run) applyPlan(plan wire.Plan) {
 	if wait := wire.SecondsOf(r.job.wait); r.job.hasWait && r.job.wait < forever {
 		r.body.Wait = &wait
 	}
-	if r.job.schedule != "" && r.job.timeZone == "" {
+	if r.body.Schedule != "" && r.body.TimeZone == "" {
 		r.body.UTCOffsets = utcOffsets(time.Now())
 	}
 }
@@ -157,6 +167,27 @@ func utcOffsets(now time.Time) []int {
 	_, present := now.Zone()
 	_, later := now.AddDate(0, 0, 182).Zone()
 	return []int{present, later}
+}
+
+// zoneName returns the IANA name of the zone of now, or "".
+func zoneName(now time.Time) string {
+	_, offset := now.Zone()
+	if _, end := now.ZoneBounds(); offset == 0 && end.IsZero() {
+		return "UTC" // It has many names, which would count as different schedules.
+	}
+	name := now.Location().String()
+	if name == "Local" {
+		name = "/etc/localtime"
+	}
+	if filepath.IsAbs(name) {
+		file, _ := filepath.EvalSymlinks(name)
+		name = zoneDirectory.ReplaceAllString(file, "")
+	}
+	// A file that is mounted over a link replaces the link's target, and so has the name of another zone.
+	if zone, err := time.LoadLocation(name); err != nil || !slices.Equal(utcOffsets(now.In(zone)), utcOffsets(now)) {
+		return ""
+	}
+	return name
 }
 
 func (r *run) warn(message string) {

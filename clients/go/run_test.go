@@ -11,6 +11,8 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/url"
+	"os"
+	"os/exec"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -191,13 +193,51 @@ func TestStartHasItsLatenessAndWithoutAZoneTheOffsets(t *testing.T) {
 			starts <- bodyOf(r)
 		}
 	}))
+	must(c.Once(background, "a", 0, doNothing, leapDays, WithTimeZone("UTC")))
+	must(c.Once(background, "b", time.Hour, doNothing))
+	expect(t, strings.Contains(<-starts+<-starts, "utc_offsets"), false)
 	must(c.Once(background, "a", 0, doNothing, leapDays, WithOverdueAfter(time.Hour)))
 	expect(t, strings.Contains(<-starts, `"overdue_after":3600,"utc_offsets":[`), true)
-	must(c.Once(background, "b", 0, doNothing, leapDays, WithTimeZone("UTC")))
-	must(c.Once(background, "c", time.Hour, doNothing))
-	expect(t, strings.Contains(<-starts+<-starts, "utc_offsets"), false)
 	winter := time.Date(2026, 1, 1, 0, 0, 0, 0, must(time.LoadLocation("America/New_York")))
 	expect(t, fmt.Sprint(utcOffsets(winter)), "[-18000 -14400]")
+}
+
+func TestNewJobTakesTheZoneOfTheHostAndAnExistingOneKeepsItsOwn(t *testing.T) {
+	if os.Getenv("TZ") != "Asia/Tokyo" { // Go reads the variable only once in a process.
+		command := exec.Command(os.Args[0], "-test.run=^"+t.Name()+"$")
+		command.Env = []string{"TENURE_BIN=" + program, "TZ=Asia/Tokyo"}
+		if output, err := command.CombinedOutput(); err != nil {
+			t.Fatalf("%v: %s", err, output)
+		}
+		return
+	}
+	c := newServer(t).client()
+	var at time.Time
+	record := func(_ context.Context, grant *Grant) error { at = grant.ScheduledAt(); return nil }
+	must(c.Once(background, "a", 0, record, leapDays))
+	expect(t, at.Format("01-02 15:04"), "02-29 03:00")
+	must(c.Once(background, "b", 0, doNothing, leapDays, WithTimeZone("Europe/Berlin")))
+	expect(t, must(c.Once(background, "b", 0, nil, leapDays)), false)
+	must(c.Once(background, "b", 0, record, leapDays, WithRerun()))
+	expect(t, at.Format("01-02 15:04"), "02-29 11:00")
+}
+
+func TestZoneHasOnlyANameThatFitsItsOffsets(t *testing.T) {
+	directory := t.TempDir()
+	expect(t, os.MkdirAll(directory+"/zoneinfo/Asia/Tokyo", 0o700), nil)
+	expect(t, os.Symlink("zoneinfo/Asia/Tokyo", directory+"/link"), nil)
+	april := time.Date(2026, 4, 10, 0, 0, 0, 0, time.UTC)
+	for zone, want := range map[*time.Location]string{
+		must(time.LoadLocation("Atlantic/Azores")): "Atlantic/Azores",
+		must(time.LoadLocation("Etc/UTC")):         "UTC",
+		time.FixedZone("Local", 0):                 "UTC",
+		time.FixedZone("Local", 60):                "",
+		time.FixedZone(directory, 9*3600):          "",
+		time.FixedZone(directory+"/link", 9*3600):  "Asia/Tokyo",
+		time.FixedZone(directory+"/link", 3600):    "",
+	} {
+		expect(t, zoneName(april.In(zone)), want)
+	}
 }
 
 func TestAmbiguousScheduleAndSkipAfterAFailureAreLogged(t *testing.T) {

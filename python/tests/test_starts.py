@@ -2,10 +2,12 @@
 
 import asyncio
 import contextlib
+import shutil
 import sys
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime
+from datetime import datetime, timezone
+from pathlib import Path
 from types import ModuleType
 from typing import Any
 
@@ -14,6 +16,7 @@ from conftest import KEY, SOON, AsyncTest, Proxy, Script, Server, await_waiters,
 
 import tenure
 from tenure import _jobs, aio
+from tenure.testing import FakeServer
 
 # Its periods do not end during a test.
 LEAP_DAYS = "0 0 29 2 *"
@@ -33,7 +36,8 @@ def test_run_gets_its_time_in_the_zone_of_the_job(locks: tenure.Tenure) -> None:
     @locks.once("job", schedule=LEAP_DAYS, time_zone="Asia/Tokyo")
     def job() -> str:
         assert locks.once("interval", every="1h")(lambda: [tenure.scheduled_at()])() == [None]
-        assert shown(locks.once("utc", schedule=LEAP_DAYS)(tenure.scheduled_at)()) == "02-29 00:00 +0000"
+        inner = locks.once("utc", schedule=LEAP_DAYS, time_zone="UTC")(tenure.scheduled_at)
+        assert shown(inner()) == "02-29 00:00 +0000"
         return shown(locks.lock("inner")(tenure.scheduled_at)())
 
     assert job() == "02-29 00:00 +0900"
@@ -52,7 +56,7 @@ def test_time_is_in_utc_without_zone_files(run: Callable[..., Script]) -> None:
 
 
 def test_generator_has_the_time_and_its_caller_has_none(locks: tenure.Tenure) -> None:
-    @locks.once("job", schedule=LEAP_DAYS)
+    @locks.once("job", schedule=LEAP_DAYS, time_zone="UTC")
     def job() -> Iterator[str]:
         for _ in range(2):
             yield shown(tenure.scheduled_at())
@@ -168,13 +172,54 @@ def test_allowed_lateness_is_sent(proxied: tenure.Tenure, proxy: Proxy) -> None:
         proxied.once("job", every="1d", overdue_after=0)
 
 
+def start_in(run: Callable[..., Script], local: str, options: str = "", **variables: str) -> str:
+    """The output of a program on a machine with this `TZ`. It prints the zone of its run."""
+    code = f"""
+        import tenure
+        job = tenure.Tenure().once("job", schedule="{LEAP_DAYS}", {options})
+        job(lambda: print("runs in", tenure.scheduled_at().tzinfo))()
+    """
+    return run(code, TZ=local, **variables).end()[1].strip()
+
+
 @pytest.mark.parametrize(
-    ("local", "zone", "warns"), [("Europe/London", None, True), ("UTC", None, False), ("Asia/Tokyo", "UTC", False)]
+    ("local", "zone"),
+    [
+        ("America/New_York", "America/New_York"),
+        (":/usr/share/zoneinfo/Asia/Tokyo", "Asia/Tokyo"),
+        ("Etc/UTC", "UTC"),
+        ("UTC0", "UTC"),
+        ("", "UTC"),
+    ],
 )
-def test_missing_zone(run: Callable[..., Script], local: str, zone: str | None, warns: bool) -> None:
-    code = f"import tenure; tenure.Tenure().once('job', schedule='0 3 * * *', time_zone={zone!r})(int)()"
-    status, output = run(code, TZ=local).end()
-    assert (status, "UTC" in output) == (0, warns), output
+def test_new_job_takes_the_zone_of_the_host(run: Callable[..., Script], local: str, zone: str) -> None:
+    assert start_in(run, local) == f"runs in {zone}"
+
+
+def test_fake_takes_the_zone_of_the_host(run: Callable[..., Script]) -> None:
+    with FakeServer() as fake:
+        assert start_in(run, "Asia/Tokyo", TENURE_URL=fake.url) == "runs in Asia/Tokyo"
+
+
+def test_existing_job_keeps_its_zone(run: Callable[..., Script]) -> None:
+    assert start_in(run, "Europe/London", "time_zone='Asia/Tokyo'") == "runs in Asia/Tokyo"
+    skipped = start_in(run, "Europe/London")
+    assert "runs in" not in skipped
+    assert "Asia/Tokyo" in skipped
+    assert start_in(run, "XYZ-1", "rerun=True").startswith("runs in Asia/Tokyo")
+
+
+def test_zone_without_a_name_is_refused(run: Callable[..., Script], tmp_path: Path) -> None:
+    (tmp_path / "zoneinfo").mkdir()
+    copies = [shutil.copy("/usr/share/zoneinfo/Asia/Tokyo", tmp_path / name) for name in ("localtime", "zoneinfo/UTC")]
+    for local in ("JST-9", *map(str, copies)):
+        assert start_in(run, local).endswith('give one, as in time_zone="Europe/Berlin"')
+
+
+def test_summer_of_the_azores_is_not_utc(run: Callable[..., Script]) -> None:
+    april = datetime(2026, 4, 10, tzinfo=timezone.utc).timestamp()
+    code = f"from tenure import _schedules; print(_schedules.host_zone({april}))"
+    assert run(code, TZ="Atlantic/Azores").end()[1].strip() == "Atlantic/Azores"
 
 
 def test_ambiguous_expression_is_reported_once(run: Callable[..., Script]) -> None:

@@ -36,7 +36,7 @@ export interface LockOptions {
 
 /** What `once` has besides the options of a lock. Durations are milliseconds. */
 export interface ScheduleOptions {
-  /** The zone of a cron expression, such as `Europe/Berlin`. Default: UTC. */
+  /** The zone of a cron expression, such as `Europe/Berlin`. Default: the job's stored zone, or else the local one. */
   timeZone?: string;
   /** How often a run without success is repeated by other calls within its period; at most 10. Default: 0. */
   retries?: number;

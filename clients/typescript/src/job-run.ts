@@ -1,6 +1,6 @@
 import { hostname } from "node:os";
-import type { Claim, Job } from "./arguments.js";
-import { backoffMs, now, utcOffsets } from "./clock.js";
+import { type Claim, demand, type Job } from "./arguments.js";
+import { backoffMs, now, utcOffsets, zoneName } from "./clock.js";
 import { OutcomeUnknownError, RequestError, UnavailableError } from "./errors.js";
 import type { Holding, Issuer, Nesting } from "./holding.js";
 import { explainWrongSettings, SessionOpener } from "./opener.js";
@@ -35,8 +35,8 @@ export class JobRun implements Issuer {
   readonly ended: Promise<void>;
   readonly #backend: RemoteBackend;
   readonly #claim: Claim;
-  readonly #job: Job;
   readonly #signal: OwnSignal;
+  #job: Job;
   #markEnded = () => {};
   #opener: SessionOpener | undefined;
   /** The start that has begun a run, or may have. It needs a finish. */
@@ -70,6 +70,7 @@ export class JobRun implements Issuer {
         return undefined;
       }
       if (plan.body.warning) this.#warnWithoutPrefix(plan.body.warning);
+      if (plan.body.needs_time_zone) this.#useLocalZone();
       if (typeof plan.body.hold === "number") this.#useNewerFields(plan.body.hold * 1000);
       else this.#adaptToOlderServer();
       this.#opener = new SessionOpener(this.#backend.servers, this.#sessionSettings(plan.body.ttl * 1000));
@@ -116,6 +117,12 @@ export class JobRun implements Issuer {
 
   #warnWithoutPrefix(message: string): void {
     this.settings.warn(this.settings.prefix.removeFromMessage(message, this.#claim.names));
+  }
+
+  #useLocalZone(): void {
+    const timeZone = zoneName();
+    demand(timeZone, 'the time zone of this machine has no known name: give one, as in { timeZone: "Europe/Berlin" }');
+    this.#job = { ...this.#job, timeZone };
   }
 
   #useNewerFields(plannedHoldMs: number): void {

@@ -21,7 +21,7 @@ export type View = { holders: Holder[]; cursor: string };
 export type Released = { released: boolean };
 export type Result<T> = { grant: T } | { release: T } | { error: Rejection };
 /** Below format version 9, there is no `hold`. */
-export type Plan = { ttl: number; warning?: string; hold?: number };
+export type Plan = { ttl: number; warning?: string; hold?: number; needs_time_zone?: boolean };
 export type Started = {
   started: boolean;
   grant?: Granted;

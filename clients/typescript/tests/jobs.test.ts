@@ -164,21 +164,33 @@ test("client ends the wait if the plan has no hold", async (t) => {
   for (const { body } of proxy.sent("start")) assert.doesNotMatch(Object.keys(body).join(), /hold|wait|overdue|utc/);
 });
 
-test("start has its lateness, and without a zone the offsets", async (t) => {
+test("new job takes the local zone, and an existing one keeps its own", async (t) => {
   const proxy = await FaultProxy.start(t, server);
-  const source = `process.env.TZ = "Asia/Kolkata";
-    await locks.once("local", "${LEAP_DAY}", { overdueAfter: ${HOUR} }, () => {});
-    await locks.once("zoned", "${LEAP_DAY}", { timeZone: "Europe/Berlin" }, (grant) => console.log(grant.scheduledAt));
+  const source = `process.env.TZ = "Asia/Tokyo";
+    const print = (grant) => console.log(grant.scheduledAt);
+    await locks.once("local", "${LEAP_DAY}", { overdueAfter: ${HOUR} }, print);
+    await locks.once("zoned", "${LEAP_DAY}", { timeZone: "Europe/Berlin" }, print);
+    await locks.once("zoned", "${LEAP_DAY}", print);
     await locks.once("interval", ${HOUR}, () => {});`;
   const { exit, readLine } = server.spawn(t, source, { url: proxy.url });
+  assert.match(String(await readLine()), /-02-28T15:00:00.000Z/);
   assert.match(String(await readLine()), /-02-28T23:00:00.000Z/);
-  assert.match((await exit).errors, /UTC/);
+  assert.match((await exit).errors, /Europe.Berlin/);
   const starts = proxy.sent("start").map(({ body }) => body);
   assert.deepEqual(
-    starts.map(({ utc_offsets }) => utc_offsets),
-    [[19_800, 19_800], undefined, undefined],
+    starts.map(({ time_zone, utc_offsets }) => time_zone ?? utc_offsets),
+    ["Asia/Tokyo", "Europe/Berlin", [32_400, 32_400], undefined],
   );
   assert.equal(starts[0]?.overdue_after, 3600);
+});
+
+test("local zone without a name is UTC, or is refused", async (t) => {
+  const source = `for (process.env.TZ of ["JST-9", "GMT+3", ""]) {
+    console.log(await locks.once("nameless", "${LEAP_DAY}", (grant) => grant.scheduledAt).then((run) => run.value, String));
+  }`;
+  const { readLine } = server.spawn(t, source);
+  for (const expected of [/TypeError.*timeZone/, /TypeError.*timeZone/, /-02-29T00:00:00.000Z/])
+    assert.match(String(await readLine()), expected);
 });
 
 test("ambiguous schedule is logged", async (t) => {

@@ -106,8 +106,7 @@ class GrantBase:
         ticket = self._entry.ticket
         if not ticket.run:
             return Running(self, nullcontext())
-        job = ticket.wanted.job if ticket.wanted else None
-        return Running(self, _schedules.running_for(ticket.run.scheduled_at, job.time_zone if job else None))
+        return Running(self, _schedules.running_for(ticket.run.scheduled_at, ticket.run.time_zone))
 
     async def _wait_stop(self, timeout: Duration | None) -> Stop | None:
         entry, seconds = self._entry, _arguments.wait(timeout, "timeout")

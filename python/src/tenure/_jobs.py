@@ -102,7 +102,7 @@ class _Start:
         """The end of the wait, if the server does not end it."""
         self._waiting = self._new_limit()
         host = "".join(filter(str.isprintable, socket.gethostname()))
-        self._fields = {**job.timing(), **job.options(), "host": host, "note": client.state().note}
+        self._fields: dict[str, Any] = {**job.timing(), **job.options(), "host": host, "note": client.state().note}
 
     async def execute(self) -> None:
         plan = await self._repeat(self._plan)
@@ -119,6 +119,7 @@ class _Start:
         assert self._entry.ticket.run
         self._entry.ticket.run.session_end = session_end
         self._entry.ticket.run.scheduled_at = answer.get("scheduled_at")
+        self._entry.ticket.run.time_zone = self._fields.get("time_zone") or plan.get("time_zone")
 
     async def _plan(self) -> Any:
         request = Request("POST", f"{self._path}/plan", encode(self._job.timing()), None, HEDGE_DELAY, expects="ttl")
@@ -131,12 +132,14 @@ class _Start:
             log.warning("%s", warning)
         if job.schedule:
             _schedules.warn_of_weekday_numbers(job.schedule)
+        if plan.get("needs_time_zone"):
+            self._fields["time_zone"] = _schedules.host_zone(time.time())
         if plan.get("hold") is None:
             _warn_of_ignored_option(self._wanted, job)
             self._give_up_at = math.inf if job.wait is None else now() + job.wait
             return
         self._hold = min(float(plan["hold"]), HOLD_MAX)
-        offsets = _schedules.utc_offsets(time.time()) if job.schedule and not job.time_zone else None
+        offsets = _schedules.utc_offsets(time.time()) if job.schedule and "time_zone" not in self._fields else None
         fields = {"hold": self._hold, "wait": job.wait, "overdue_after": job.overdue_after, "utc_offsets": offsets}
         self._fields.update({name: value for name, value in fields.items() if value is not None})
 

@@ -48,6 +48,7 @@ class Run:
         self.path = path
         """That of the job. `None` at a server without jobs, where a run is a lock with a delay."""
         self.scheduled_at: str | None = None
+        self.time_zone: str | None = None
         self.entry: Entry | None = None
         """That of the function, while it runs."""
         self.outcome = NOT_BEGUN

@@ -3,13 +3,17 @@
 import contextlib
 import functools
 import logging
+import os
 import re
 import sys
 import time
 from collections.abc import Iterator
 from contextvars import ContextVar
-from datetime import datetime
+from datetime import datetime, timedelta
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
+
+from tenure import _arguments
+from tenure._signals import raise_if_from_handler
 
 log = logging.getLogger("tenure")
 
@@ -51,6 +55,28 @@ def running_for(written: str | None, zone: str | None) -> Iterator[None]:
 def utc_offsets(timestamp: float) -> list[int]:
     """Seconds by which the local zone is ahead of UTC, then and half a year later."""
     return [time.localtime(at).tm_gmtoff for at in (timestamp, timestamp + HALF_YEAR)]
+
+
+def host_zone(timestamp: float) -> str:
+    """The IANA name of the local zone. UTC has many names, which would count as different schedules."""
+    # Two seasons are too few: the Azores have the offset 0 for more than half a year.
+    seasons = [timestamp + quarter * HALF_YEAR / 2 for quarter in range(4)]
+    name = os.environ.get("TZ", "/etc/localtime").removeprefix(":")
+    if is_file := os.path.isabs(name):
+        name = re.sub(r".*/zoneinfo[^/]*/(posix/)?", "", os.path.realpath(name))
+    local = [timedelta(seconds=time.localtime(at).tm_gmtoff) for at in seasons]
+    try:
+        named = [datetime.fromtimestamp(at, ZoneInfo(name)).utcoffset() for at in seasons]
+    except (ZoneInfoNotFoundError, ValueError, OSError) as error:
+        raise_if_from_handler(error)
+    else:
+        # A file that is mounted over a link replaces the link's target, and so has the name of another zone.
+        if not is_file or named == local:
+            return name if any(named) else "UTC"
+    if any(local):
+        text = 'the time zone of this machine has no known name: give one, as in time_zone="Europe/Berlin"'
+        raise _arguments.invalid(text)
+    return "UTC"
 
 
 def warn_of_weekday_numbers(schedule: str) -> None:

@@ -494,7 +494,8 @@ class Tenure:
     ) -> _Skipping:
         """A decorator: of all programs, one runs the function in each period. The others get `None`.
 
-        `schedule`: a cron expression, in `time_zone` or UTC. Or `every`: the next run can begin after 90 % of it.
+        `schedule`: a cron expression. Or `every`: the next run can begin after 90 % of it. `time_zone`: that of the
+        schedule; by default the job's stored zone, or this machine's for a new job.
         `retries`: how often later calls repeat a run without success in its period. `hung_after`: when a run is
         reported as hung. `rerun`: it runs even if it is not due. `ttl`: how long the lock outlasts a crash, by default
         up to 10 minutes. `template` is as for `lock`.

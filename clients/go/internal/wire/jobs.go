@@ -10,9 +10,10 @@ type Timing struct {
 }
 
 type Plan struct {
-	TTL     Seconds  `json:"ttl"`
-	Warning string   `json:"warning"`
-	Hold    *Seconds `json:"hold"` // nil below format version 9
+	TTL           Seconds  `json:"ttl"`
+	NeedsTimeZone bool     `json:"needs_time_zone"`
+	Warning       string   `json:"warning"`
+	Hold          *Seconds `json:"hold"` // nil below format version 9
 }
 
 func (r *Plan) IsComplete() bool { return r.TTL > 0 }

@@ -96,7 +96,7 @@ class Routes:
             case ["POST", "locks", _, "hand_over"]:
                 return self._hand_over(body)
             case ["POST", "jobs", _, "plan"]:
-                return {"ttl": RUN_TTL, "hold": 0}
+                return {"ttl": RUN_TTL, "hold": 0, "needs_time_zone": "schedule" in body and "time_zone" not in body}
             case ["POST", "jobs", name, "start"]:
                 return self._start(name, body)
             case ["POST", "jobs", name, "finish"]:

@@ -41,8 +41,8 @@ public final class JobOptions {
     }
 
     /**
-     * Returns options for one run in each period of a cron expression, in UTC. A call logs a warning if the JVM's zone
-     * would give other times.
+     * Returns options for one run in each period of a cron expression. A new job takes the JVM's zone. An existing job
+     * keeps its stored zone, and a call logs a warning if the JVM's would give other times.
      */
     public static JobOptions schedule(String expression) {
         Arguments.text(expression, "expression", 1024);
@@ -113,6 +113,19 @@ public final class JobOptions {
 
     Map<String, Object> planFields() {
         return schedule;
+    }
+
+    /** For a job that has no zone yet. */
+    JobOptions inLocalZone(ZoneId zone, Instant now) {
+        var rules = zone.getRules();
+        // UTC has many names, which would count as different schedules.
+        boolean isUtc = rules.getOffset(now).equals(ZoneOffset.UTC) && rules.nextTransition(now) == null;
+        require(
+                isUtc || ZoneId.getAvailableZoneIds().contains(zone.getId()),
+                "the JVM's time zone has no known name; give one with JobOptions.schedule(expression, zone)");
+        Map<String, Object> changed = new LinkedHashMap<>(schedule);
+        changed.put("time_zone", isUtc ? "UTC" : zone.getId());
+        return new JobOptions(changed, fields, lock, ttlNanos, waitNanos);
     }
 
     Map<String, Object> startFields(ZoneId localZone, Instant now) {

@@ -109,12 +109,15 @@ final class Once {
     }
 
     private Map<String, Object> startFields(Response plan) {
+        ZoneId zone = ZoneId.systemDefault();
+        Instant now = Instant.now();
+        JobOptions job = plan.text("needs_time_zone").equals("true") ? options.inLocalZone(zone, now) : options;
         Map<String, Object> fields;
         if (plan.has("hold")) {
-            fields = options.startFields(ZoneId.systemDefault(), Instant.now());
+            fields = job.startFields(zone, now);
             fields.put("hold", Json.seconds(holdNanos(plan)));
         } else {
-            fields = options.earlierStartFields();
+            fields = job.earlierStartFields();
             warnOfOverdueAfter();
         }
         fields.putAll(Map.of("owner", claim.use().ownerPrefix + "java", "host", client.host(), "note", client.note()));

@@ -2,6 +2,7 @@ package tenure;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.time.Duration;
@@ -12,6 +13,7 @@ import java.util.ArrayList;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CountDownLatch;
+import java.util.function.Function;
 import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 
@@ -140,6 +142,38 @@ final class StartsTest extends Fixture {
         assertTrue(client.once("a", LEAP_DAY, grant -> {}));
         assertFalse(client.once("a", withoutZone, grant -> {}));
         assertFalse(server.request("/v1/jobs/a", null).has("conflict.schedule"));
+    }
+
+    @Test
+    void newJobTakesTheZoneOfTheJvmAndAnExistingOneKeepsItsOwn() throws Exception {
+        String times = runProgram(JobsWithoutZone.class, server.url, "-Duser.timezone=Asia/Tokyo");
+        assertEquals(List.of("15", "23"), times.lines().toList());
+    }
+
+    @Test
+    void localZoneNeedsANameUnlessItIsUtc() {
+        Instant april = Instant.parse("2026-04-10T00:00:00Z");
+        Function<String, Object> name = id -> JobOptions.schedule("0 0 29 2 *")
+                .inLocalZone(ZoneId.of(id), april)
+                .planFields()
+                .get("time_zone");
+        assertEquals("Atlantic/Azores", name.apply("Atlantic/Azores"));
+        List.of("Etc/UTC", "GMT", "Z").forEach(id -> assertEquals("UTC", name.apply(id)));
+        assertThrows(IllegalArgumentException.class, () -> name.apply("GMT+01:00"));
+    }
+
+    /** Prints the hour of each run in UTC. */
+    static final class JobsWithoutZone {
+        public static void main(String[] arguments) {
+            JobOptions job = JobOptions.schedule("0 0 29 2 *");
+            Tenure.Task<RuntimeException> print = run -> System.out.println(
+                    run.scheduledAt().orElseThrow().atZone(ZoneOffset.UTC).getHour());
+            try (Tenure locks = Tenure.create()) {
+                locks.once("a", job, print);
+                locks.once("b", JobOptions.schedule("0 0 29 2 *", ZoneId.of("Europe/Berlin")), print);
+                locks.once("b", job, print);
+            }
+        }
     }
 
     private void assertWaitsEnd(JobOptions options) throws InterruptedException {
