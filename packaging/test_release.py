@@ -94,7 +94,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[dict[str, str]]
         serve, cwd=home.directory, env=home.variables, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True
     ) as process:
         url = next(line.split()[-1] for line in process.stdout or () if "serving at " in line)
-        yield {"TENURE_URL": url, "TENURE_API_KEY": (home.directory / "tenure-data/api-key").read_text().strip()}
+        yield {"TENURE_URL": url, "TENURE_API_KEY": (home.directory / "tenure/api-key").read_text().strip()}
         process.communicate()
 
 

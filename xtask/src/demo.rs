@@ -59,8 +59,14 @@ fn serve(root: &Path, listen: &str) -> Outcome {
         .spawn()
         .map_err(|error| format!("cannot start a second process: {error}"))?;
     let mut server = without_settings(&program);
-    let error = server.args(["serve", "--listen", listen]).current_dir(root).exec();
+    let error =
+        server.args(["serve", "--listen", listen, "--data"]).arg(data()).current_dir(root).exec();
     Err(format!("{}: {error}", program.display()))
+}
+
+/// Not the default directory, which the user's own server may have.
+fn data() -> PathBuf {
+    program_path(DIRECTORY, "data")
 }
 
 /// Builds the program of `cargo xtask test`, which then has only the tests left to compile.
@@ -100,10 +106,10 @@ fn run_examples(root: &Path, listen: &str) -> Outcome {
         .current_dir(root)
         .env("PATH", format!("{}:{path}", directory.display()))
         .env("TENURE_URL", format!("http://{listen}"))
-        .env("TENURE_API_KEY_FILE", root.join("tenure-data/api-key"));
+        .env("TENURE_API_KEY_FILE", data().join("api-key"));
     run_command(shell)?;
     println!(
-        "\nThe server listens on http://{listen} until Ctrl-C. In another terminal, in this directory:\n  \
+        "\nThe server listens on http://{listen} until Ctrl-C. In another terminal, run the server's `export` line, and:\n  \
          export PATH=\"{}:$PATH\"\n\
          Continue with docs/learn/start.md. This build is slow and has no databases; the README shows how to install the full program.",
         directory.display()

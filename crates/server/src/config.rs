@@ -25,8 +25,6 @@ pub(crate) const FILE: &str = "/etc/tenure/tenure.toml";
 
 /// The default port.
 pub(crate) const PORT: u16 = 7420;
-/// The default data directory.
-pub(crate) const DATA: &str = "./tenure-data";
 
 /// The configuration of a server.
 #[derive(Clone, Debug)]
@@ -111,6 +109,8 @@ pub struct Settings {
     pub slow: Duration,
     /// Whether every request is logged.
     pub access_log: bool,
+    /// Whether the server ends with the program that has started it.
+    pub is_short_lived: bool,
 }
 
 /// The DoubleDutch routes.

@@ -72,7 +72,7 @@ pub use limits::{
 };
 #[cfg(feature = "short-timers")]
 pub use long_timer::shorten_long_timers;
-pub use paths::{PathResolver, UnclearPath};
+pub use paths::{PathResolver, UnclearPath, state_directory};
 pub use position::{PartitionOffset, Position};
 pub use revision::{Expected, Revision};
 pub use store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Versioned, Written};

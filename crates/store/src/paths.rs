@@ -18,6 +18,13 @@ const FILE_OPTIONS: [&str; 4] = ["ca", "cert", "key", "credentials"];
 /// Names of open files, whose real directory is elsewhere.
 const DESCRIPTORS: [&str; 3] = ["/dev/stdin", "/dev/fd", "/proc/self/fd"];
 
+/// The user's directory for data that programs keep between their starts. `None`: the user has no home directory.
+pub fn state_directory() -> Option<PathBuf> {
+    let named = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
+    let in_home = std::env::home_dir().map(|home| home.join(".local/state"));
+    named.into_iter().chain(in_home).find(|path| path.is_absolute())
+}
+
 /// Makes full paths of those in settings.
 #[derive(Clone, Debug)]
 pub struct PathResolver {

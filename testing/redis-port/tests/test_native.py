@@ -100,12 +100,12 @@ async def test_rejections_are_counted_and_the_first_of_each_kind_is_logged(tenur
 
 async def test_example_of_the_page_runs_as_printed(servers: Servers) -> None:
     tenure = await servers.tenure()
-    (servers.directory / "tenure-data").mkdir()
-    (servers.directory / "tenure-data/api-key").write_text(PASSWORD)
+    (servers.directory / ".local/state/tenure").mkdir(parents=True)
+    (servers.directory / ".local/state/tenure/api-key").write_text(PASSWORD)
     example = re.search(r"```console\n(.*?)```", (ROOT / "docs/reference/redis-port.md").read_text(), re.DOTALL)
     assert example
     lines = example[1].replace("7479", str(tenure.port)).splitlines()
     script = "\n".join(line.removeprefix("$ ") for line in lines if line.startswith("$ "))
-    output = subprocess.check_output(["sh", "-ec", script], cwd=servers.directory, text=True)
+    output = subprocess.check_output(["sh", "-ec", f"HOME=$PWD\n{script}"], cwd=servers.directory, text=True)
     assert output.splitlines() == [line for line in lines if not line.startswith("$ ")]
     assert await (await connect(servers, tenure.port)).call("GET deploy") == "ann"

@@ -24,8 +24,10 @@ const TEST_THREADS: &str = "--test-threads=8";
 /// Runs the tests; those on databases only with [`Extent::All`].
 pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
     let mut test = Command::new(build_tests(baseline, extent)?);
-    // In the checkout, the library would find the key that a server has left in `tenure-data`.
-    test.arg(TEST_THREADS).current_dir(&baseline.directory);
+    // The library would find the key that the user's own server has left in the default directory.
+    test.arg(TEST_THREADS)
+        .current_dir(&baseline.directory)
+        .env("XDG_STATE_HOME", &baseline.directory);
     if extent == Extent::All {
         tools::provide(rust_tests::TOOLS)?;
     }

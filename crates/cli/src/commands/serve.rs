@@ -40,7 +40,7 @@ pub(crate) struct ServeArgs {
         hide_env = true
     )]
     listen: Option<Vec<String>>,
-    /// The data directory [default: ./tenure-data]
+    /// The data directory [default: ~/.local/state/tenure]
     #[arg(long, value_name = "DIR", conflicts_with = "store")]
     data: Option<PathBuf>,
     /// Store locks in a database instead of a directory, such as postgres://user@host/database,
@@ -115,6 +115,9 @@ pub(crate) struct ServeArgs {
         help_heading = "Cluster"
     )]
     peers: Option<Vec<String>>,
+    /// Let an empty node 1 create a cluster although --peers names no other node; for the first start only
+    #[arg(long, env = "TENURE_NEW_CLUSTER", hide_env = true, value_parser = FalseyValueParser::new(), action = ArgAction::SetTrue, help_heading = "Cluster")]
+    new_cluster: bool,
     /// File with the shared secret in its first line
     #[arg(
         long,
@@ -333,6 +336,7 @@ fn overrides(arguments: ServeArgs, global: &Global) -> Overrides {
         node_id: arguments.node_id,
         peer_listen: arguments.peer_listen,
         peers: arguments.peers,
+        new_cluster: arguments.new_cluster,
         peer_secret: peer_secret(arguments.peer_secret, arguments.peer_secret_file),
         accepted_peer_secret_file: arguments.accepted_peer_secret_file,
         drain: arguments.drain,
@@ -349,9 +353,10 @@ fn peer_secret(given: Option<String>, file: Option<PathBuf>) -> Option<ApiKey> {
     given_secret.or_else(|| around().map(ApiKey::Given))
 }
 
+/// Also if it is empty, as after a missing secret: the server must refuse that, and not use its own disk.
 fn store_from_environment(data: &Option<PathBuf>) -> Option<String> {
-    let given_secret = std::env::var("TENURE_STORE").ok().filter(|text| !text.is_empty());
-    given_secret.filter(|_| data.is_none())
+    let url = std::env::var_os("TENURE_STORE").filter(|_| data.is_none())?;
+    Some(url.to_string_lossy().into_owned())
 }
 
 /// Prints the effective settings as lines for the configuration file, without secrets.

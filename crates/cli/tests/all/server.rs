@@ -248,6 +248,7 @@ pub(crate) fn clean(program: &str, home: &Path) -> Command {
 fn in_home(mut command: Command, home: &Path) -> Command {
     command.envs(SUPERVISOR.get().map(|name| ("TENURE_SUPERVISOR", name)));
     command.env("HOME", home).env("XDG_CONFIG_HOME", home).env("USER", "ann").current_dir(home);
+    command.env_remove("XDG_STATE_HOME").env_remove("INVOCATION_ID");
     command
 }
 

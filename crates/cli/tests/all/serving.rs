@@ -102,7 +102,7 @@ fn second_ctrl_c_ends_a_draining_server() {
 fn only_a_new_data_directory_is_ignored_by_git() {
     let home = tempfile::tempdir().unwrap();
     for (flags, directory, expected) in [
-        ("", "tenure-data", Some("*\n")),
+        ("", ".local/state/tenure", Some("*\n")),
         ("--durability memory --data a/b", "a/b", Some("*\n")),
         ("--data .", ".", None),
     ] {

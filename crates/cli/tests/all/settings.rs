@@ -74,19 +74,62 @@ fn data_of_the_file_is_the_same_from_every_directory() {
 }
 
 #[test]
+fn default_data_is_the_same_from_every_directory() {
+    let home = Home::new();
+    home.write("etc/tenure.toml", "");
+    let data = home.path(".local/state/tenure");
+    assert_has(&home.banner("work", &[]), &format!("data in {data} (new and empty)\n"));
+    assert_has(&home.banner("other", &[]), &format!("data in {data}\n"));
+    assert_has(&run(&mut home.tenure("etc", &["env"])).stdout, &format!("{data}/api-key"));
+}
+
+#[test]
+fn data_in_the_earlier_default_directory_needs_the_flag() {
+    let home = Home::new();
+    home.write("etc/tenure.toml", "");
+    home.banner("work", &["--data", "tenure-data"]);
+    let done = home.check(&["--config=/dev/null"]);
+    assert!(done.code == 64 && done.stderr.contains("--data"), "{}", done.stderr);
+    assert_eq!(home.check(&["--config=/dev/null", "--data=tenure-data"]).code, 0);
+    assert!(!run(&mut home.tenure("work", &["env"])).stdout.contains("api-key"));
+}
+
+#[test]
+fn empty_variable_for_the_store_is_refused() {
+    let home = Home::new();
+    let mut check = home.tenure("work", &["serve", "--check", "--config=/dev/null"]);
+    let done = run(check.env("TENURE_STORE", ""));
+    assert!(done.code == 64 && done.stderr.contains("TENURE_STORE"), "{}", done.stderr);
+}
+
+#[test]
+fn empty_node_that_lists_only_itself_needs_the_flag() {
+    let home = Home::new();
+    home.write("etc/tenure.toml", "");
+    let node = "--config=/dev/null --node-id=1 --peer-listen=127.0.0.1:1 --peers=1=127.0.0.1:1 \
+        --peer-secret=0123456789abcdef0123456789abcdef --api-key=a-key-of-this-test-and-no-other";
+    let check =
+        |more: &str| home.check(&Vec::from_iter(format!("{node} {more}").split_whitespace()));
+    let done = check("");
+    assert!(done.code == 64 && done.stderr.contains("--new-cluster"), "{}", done.stderr);
+    assert_eq!(check("--new-cluster").code, 0);
+    home.banner("work", &[]);
+    assert_eq!(check("").code, 0, "it has data");
+}
+
+#[test]
 fn new_data_that_depends_on_the_working_directory_causes_a_warning() {
     let home = Home::new();
     home.write("etc/tenure.toml", "");
     let warning = |data| format!("starting with no locks in {}, which", home.path(data));
-    assert_has(&home.banner("work", &[]), &format!("warning: {}", warning("work/tenure-data")));
     assert_has(&home.banner("work", &["--data", "a"]), &warning("work/a"));
     for flags in [&[][..], &["--data", &home.path("b")], &["--data", "~/c"]] {
         assert!(!home.banner("work", flags).contains("warning"), "{flags:?}");
     }
-    let serve = ["serve", "--config", "/dev/null", "--listen", "127.0.0.1:0"];
+    let serve = ["serve", "--config", "/dev/null", "--listen", "127.0.0.1:0", "--data", "a"];
     let logged = Process::start(&mut home.tenure("other", &serve)).wait_for_error("data_new");
     assert_has(&logged.to_lowercase(), "\"level\":\"warn\"");
-    assert_has(&logged, &warning("other/tenure-data"));
+    assert_has(&logged, &warning("other/a"));
     assert_has(&logged, "set --data or TENURE_DATA");
 }
 
@@ -115,7 +158,7 @@ fn check_of_a_cluster_prints_a_valid_configuration() {
     home.write(
         "etc/tenure.toml",
         "server.listen = \"unix:socket\"\n[cluster]\nnode_id = 1\npeer_listen = \"127.0.0.1:1\"\n\
-         peers = { 1 = \"127.0.0.1:1\" }\npeer_secret_file = \"secret\"",
+         peers = { 1 = \"127.0.0.1:1\", 2 = \"127.0.0.1:2\" }\npeer_secret_file = \"secret\"",
     );
     let check = |file| home.check(&["--config", &home.path(file), "--api-key-file=~/key"]);
     let first = check("etc/tenure.toml");
@@ -168,7 +211,8 @@ fn a_secret_in_the_wrong_setting_is_not_printed() {
     const ONE_LINE: &str = "LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0tLS0t/hush+Ck1JR0hBZ0VB";
     const GENERATED: &str = "tenure-hushAbcdefghijklmnopqrstuvwxyz01";
     const URL: &str = "postgres://app:hush@127.0.0.1:1/app";
-    let node = "serve --check --node-id=1 --peer-listen=127.0.0.1:1 --peers=1=127.0.0.1:1";
+    let node =
+        "serve --check --node-id=1 --peer-listen=127.0.0.1:1 --peers=1=127.0.0.1:1 --new-cluster";
     let guard = "guard http --listen=127.0.0.1:0";
     let home = Home::new();
     home.write("work/wrong.toml", "keys = \"hush\"");

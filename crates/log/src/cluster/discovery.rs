@@ -29,7 +29,7 @@ pub(super) async fn listen(membership: &MembershipView) {
         if is_outdated && !was_outdated {
             tracing::warn!(
                 event = "peers_outdated",
-                "`peers` names no other member: list them all, or this node may form a second cluster after a loss of its data"
+                "`peers` names no other member: list them all, so that this node can find its cluster after a loss of its data"
             );
         }
         was_outdated = is_outdated;

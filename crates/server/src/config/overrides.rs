@@ -47,6 +47,8 @@ pub struct Overrides {
     pub peer_listen: Option<String>,
     /// `--peers`: `NUMBER=HOST:PORT`, each.
     pub peers: Option<Vec<String>>,
+    /// `--new-cluster`.
+    pub new_cluster: bool,
     /// `--peer-secret` or `--peer-secret-file`.
     pub peer_secret: Option<ApiKey>,
     /// `--accepted-peer-secret-file`.

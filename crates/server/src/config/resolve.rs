@@ -18,8 +18,8 @@ use tenure_store::{PathResolver, StoreUrl};
 
 use super::error::{ConfigError, value};
 use super::{
-    ApiKey, Config, ConnectionLimits, DATA, DoubleDutch, FILE, Listen, LogConfig, LogFormat,
-    Overrides, PORT, Settings, StoreText, TlsFiles, file, parse_duration,
+    ApiKey, Config, ConnectionLimits, DoubleDutch, FILE, Listen, LogConfig, LogFormat, Overrides,
+    PORT, Settings, StoreText, TlsFiles, file, parse_duration,
 };
 use crate::files::{is_absent, read_text};
 use keys::keys;
@@ -50,7 +50,7 @@ impl Config {
             None => file::File::default(),
         };
         let mut flags = overrides.clone();
-        let is_data_relative = paths::is_data_relative(&flags, &file.backend);
+        let is_data_relative = paths::is_data_relative(&flags);
         let path_warnings = paths::resolve(&mut flags, &mut file, path.as_deref())?;
         // Tables show the file as it was named.
         let path = path.map(|path| overrides.config.clone().unwrap_or(path));
@@ -255,9 +255,10 @@ fn tls_files(flags: &Overrides, file: &file::TlsSection) -> Result<Option<TlsFil
     }
 }
 
+/// Empty with a database.
 fn data(flags: &Overrides, file: &file::BackendSection) -> PathBuf {
     let configured = flags.data.as_ref().or(flags.default_data.as_ref()).or(file.data.as_ref());
-    configured.cloned().unwrap_or(DATA.into())
+    configured.cloned().unwrap_or_default()
 }
 
 /// The database, if one is configured and `--data` does not override it.
@@ -278,6 +279,10 @@ fn store(flags: &Overrides, file: &file::BackendSection) -> Result<Option<StoreU
     }
     let configured = flags.store.as_ref().map(|StoreText(text)| text).or(in_file);
     let Some(text) = configured else { return Ok(None) };
+    if text.trim().is_empty() {
+        let why = "is empty: set --store or TENURE_STORE to the URL of the database, or remove it to use a directory";
+        return Err(value("store", why));
+    }
     if flags.durability.is_some() || (flags.store.is_none() && file.durability.is_some()) {
         return Err(value(
             "durability",
@@ -461,6 +466,7 @@ fn settings(
         },
         slow: span(file.log.slow, 1),
         access_log: file.log.access.unwrap_or(false),
+        is_short_lived: flags.exit_with_stdin,
     })
 }
 

@@ -15,7 +15,7 @@ pub(super) const USAGE: &str = "usage: tenure doubledutch PORT [n NAME] [p MS] [
   a  API key (else the first line of /config.txt; `a` is visible in the list of processes)
   c  certificate (/certificate.crt)
   k  its private key (/privateKey.key)
-Locks are stored in $TENURE_DATA (./tenure-data).
+Locks are stored in $TENURE_DATA (~/.local/state/tenure).
 Example: tenure doubledutch 8000 c server.crt k server.key";
 
 /// Maximum number of worker threads.

@@ -142,7 +142,7 @@ mod tests {
         assert_eq!(tls.cert, PathBuf::from("/certificate.crt"));
         assert_eq!(tls.key, PathBuf::from("/privateKey.key"));
         assert!(!config.insecure && config.weak_keys);
-        assert_eq!(config.data, std::path::absolute("tenure-data").unwrap());
+        assert_eq!(config.data, tenure_store::state_directory().unwrap().join("tenure"));
         assert_eq!(config.settings.durability, Durability::Disk);
         assert!(config.settings.doubledutch.enabled && config.settings.doubledutch.status_tokens);
         assert!(config.settings.name.starts_with("DoubleDutch/v"));

@@ -59,6 +59,11 @@ pub(super) fn resolve(
         Some(ApiKey::Given(_)) | None => None,
     };
     let secret = secret("peer_secret_file", source)?;
+    if peers.keys().eq([&1]) && !flags.new_cluster && !tenure_log::has_log(data) {
+        let why = "names only this node, which has no data: if its cluster exists, list the other nodes, too; \
+            to create a cluster, add --new-cluster for this one start";
+        return Err(value("peers", why));
+    }
     let accepted = flags.accepted_peer_secret_file.as_ref();
     let accepted_secret = accepted.or(file.accepted_peer_secret_file.as_ref()).map(|path| {
         let source = Some(ApiKey::File(path.clone()));

@@ -2,10 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
-use tenure_store::PathResolver;
+use tenure_store::{PathResolver, state_directory};
 
 use crate::config::error::{ConfigError, value};
-use crate::config::{ApiKey, DATA, Overrides, StoreText, file};
+use crate::config::{ApiKey, Overrides, StoreText, file};
+
+/// The default data directory up to 0.7.0.
+const EARLIER_DATA: &str = "./tenure-data";
 
 /// Replaces the paths in flags and file, and returns warnings. A setting that is overridden causes none.
 pub(super) fn resolve(
@@ -41,11 +44,23 @@ pub(super) fn resolve(
 }
 
 /// Whether the data directory, as it is written, starts at the working directory.
-pub(super) fn is_data_relative(flags: &Overrides, file: &file::BackendSection) -> bool {
-    match flags.data.as_ref().or(flags.default_data.as_ref()) {
-        Some(data) => data.is_relative() && !data.starts_with("~"),
-        None => file.data.is_none(),
-    }
+pub(super) fn is_data_relative(flags: &Overrides) -> bool {
+    let data = flags.data.as_ref().or(flags.default_data.as_ref());
+    data.is_some_and(|data| data.is_relative() && !data.starts_with("~"))
+}
+
+fn default_data() -> Result<PathBuf, ConfigError> {
+    let why = if Path::new(EARLIER_DATA).exists() {
+        format!(
+            "is missing, and {EARLIER_DATA} exists, whose locks the default directory lacks: set --data or \
+             TENURE_DATA to the full path of the data"
+        )
+    } else if let Some(state) = state_directory() {
+        return Ok(state.join("tenure"));
+    } else {
+        "is missing, and this account has no home directory: set --data or TENURE_DATA".to_owned()
+    };
+    Err(value("data", why))
 }
 
 /// Whether a server has used this directory. One that keeps its locks in memory leaves only its key there.
@@ -72,7 +87,7 @@ fn backend(
     let (what, data, resolver) = match (&mut flags.data, &mut flags.default_data, &mut file.data) {
         (Some(data), ..) | (None, Some(data), _) => ("data", data, here),
         (None, None, Some(data)) => ("backend.data", data, beside),
-        (None, unset, None) => ("data", unset.insert(DATA.into()), here),
+        (None, unset, None) => ("data", unset.insert(default_data()?), here),
     };
     let is_url = data.to_string_lossy().contains("://");
     let advice = if is_url { " (for a database, use --store or backend.store)" } else { "" };

@@ -19,7 +19,6 @@ fn a_character_that_looks_like_another_is_named() {
 fn the_default_is_a_server_on_loopback() {
     let config = load("").unwrap();
     assert_eq!(config.listen, [Listen::Tcp("127.0.0.1:7420".parse().unwrap())]);
-    assert_eq!(config.data, PathBuf::from("./tenure-data"));
     assert_eq!(config.settings.hold, Duration::from_secs(25));
     assert_eq!(config.settings.durability, Durability::Disk);
 }
