@@ -35,7 +35,6 @@ mod pending_file;
 mod server_health;
 mod service_key;
 mod shared_id;
-mod sudo;
 mod supervised_command;
 mod watchdog;
 

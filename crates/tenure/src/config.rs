@@ -4,7 +4,7 @@
 //! These are used in this order: what the caller sets; the environment (`TENURE_URL`, `TENURE_API_KEY`,
 //! `TENURE_API_KEY_FILE`, `TENURE_CA`, `TENURE_CERT`, `TENURE_KEY`); `~/.config/tenure/client.toml`; on Windows
 //! `%APPDATA%\tenure\client.toml`; `/etc/tenure/client.toml`; and the key that a server on this machine has left in its
-//! data directory (`TENURE_DATA`, `./tenure-data`). That last key is never sent to another machine.
+//! data directory (`TENURE_DATA`, or [`DEFAULT_DATA`]). That last key is never sent to another machine.
 //!
 //! If a file has a `url`, its key and headers go only to the servers of that URL, and to those that its own `ca` verifies.
 //! A server for which a `ca` is configured must have an `https:` URL, unless it is on this machine.
@@ -15,6 +15,8 @@
 //! headers, one `Name: value` per line), or `proxy` and `[headers]` in `client.toml`. `HTTP_PROXY` and similar
 //! variables for browsers are ignored.
 
+#[cfg(unix)]
+mod other_logins;
 mod process;
 mod servers;
 
@@ -30,14 +32,15 @@ use serde::Deserialize;
 #[cfg(feature = "log")]
 use tenure_log::has_log;
 use tenure_store::redaction::{shown_file, shown_path, without_value};
-use tenure_store::{PathResolver, UnclearPath};
+use tenure_store::{PathResolver, UnclearPath, state_directory};
 
 use servers::Servers;
 
 /// The URL of a server on this machine with default settings.
 pub const DEFAULT_URL: &str = "http://127.0.0.1:7420";
-/// The default data directory of a server, with a key for clients on the same machine.
-pub const DEFAULT_DATA: &str = "./tenure-data";
+/// The default data directory of a server, with a key for clients on the same machine. `XDG_STATE_HOME` replaces
+/// `~/.local/state`.
+pub const DEFAULT_DATA: &str = "~/.local/state/tenure";
 /// The name of the file with that key.
 pub const KEY_FILE: &str = "api-key";
 /// The settings of the file with an API key, for messages.
@@ -202,7 +205,10 @@ impl Surroundings {
             client_files(|name| std::env::var_os(name), std::env::home_dir(), cfg!(windows));
         let data =
             variables.iter().find(|(name, value)| name == "TENURE_DATA" && !value.is_empty());
-        let data = data.map_or(DEFAULT_DATA, |(_, value)| value).into();
+        let data = data.map(|(_, value)| value.into());
+        // Without a home directory, no key is found below this file.
+        let data =
+            data.unwrap_or_else(|| state_directory().unwrap_or("/dev/null".into()).join("tenure"));
         Surroundings { variables, files, data }
     }
 
@@ -316,8 +322,16 @@ pub(crate) fn find_now(mut given: FoundSettings) -> Result<FoundSettings, Config
 }
 
 /// Completes settings from the environment of this process, as [`discover`] does.
+///
+/// # Errors
+/// Also if nothing names a server, although the account or the caller of `sudo` has logged in to another one.
 pub fn of_process(given: Settings) -> Result<Settings, ConfigError> {
-    discover(given, &Surroundings::of_process())
+    let around = Surroundings::of_process();
+    #[cfg(unix)]
+    if given.url.is_none() && around.variable("TENURE_URL").is_none() {
+        other_logins::reject_fallback(&around.files)?;
+    }
+    discover(given, &around)
 }
 
 /// The URL for messages: only its scheme if it may contain a password.

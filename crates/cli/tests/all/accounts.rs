@@ -52,15 +52,26 @@ fn login_is_found_without_home() {
 }
 
 #[test]
-fn sudo_warns_only_if_it_hides_a_login() {
+fn hidden_login_prevents_the_use_of_the_local_server() {
+    for (user, variable, value) in [("ann", "SUDO_USER", "ann"), ("admin", "HOME", "/nonexistent")]
+    {
+        let machine = Machine::new();
+        let tenure = |arguments| run(machine.tenure(arguments).env(variable, value));
+        assert_eq!(tenure(&["env"]).code, 0);
+        machine.log_in(user);
+        let done = tenure(&["env"]);
+        let reason = format!("{user} has logged in to {TEAM_URL}");
+        assert!(done.code == 64 && done.stderr.contains(&reason), "{}", done.stderr);
+        assert_eq!(tenure(&["env", "--url=http://127.0.0.1:7420"]).code, 0);
+    }
+}
+
+#[test]
+fn own_login_counts_under_sudo() {
     let machine = Machine::new();
-    let warning = |arguments| run(machine.tenure(arguments).env("SUDO_USER", "ann")).stderr;
-    assert_eq!(warning(&["env"]), "");
     machine.log_in("ann");
-    assert!(warning(&["env"]).contains(&format!("ann has logged in to {TEAM_URL}")));
-    assert_eq!(warning(&["env", "--url=http://127.0.0.1:7420"]), "");
     machine.log_in("admin");
-    assert_eq!(warning(&["env"]), "");
+    assert_eq!(run(machine.tenure(&["env"]).env("SUDO_USER", "ann")).code, 0);
 }
 
 #[test]
