@@ -100,6 +100,25 @@ def test_shutdown_lets_the_command_finish_and_report(debian: Path, place: str, s
             assert "ok" in machine.run("sudo tenure jobs nightly/").split()
 
 
+@pytest.mark.parametrize("mode", ["control-group", "mixed", "process"])
+def test_stop_gives_the_command_one_sigterm(debian: Path, mode: str) -> None:
+    write_unit(debian, "report.service", f"[Unit]\nStartLimitIntervalSec=0\n{LOCK_SERVICE}KillMode={mode}\n")
+    events = debian / "home/report/events"
+    with boot(debian) as machine:
+        start_server(machine, debian, "local")
+        add_user_and_command(machine, debian)
+        # Signals that arrive together count as one, so a single stop proves little.
+        for _ in range(10):
+            machine.run("sudo systemctl start report")
+            wait_until("the command runs", lambda: events.exists() and "begun" in events.read_text())
+            machine.run("sudo systemctl stop --no-block report")
+            wait_until("the command has its signal", lambda: "SIGTERM" in events.read_text())
+            (debian / "home/report/finish").write_text("\n")
+            machine.run("sudo systemctl stop report")
+            assert events.read_text().split() == ["begun", "SIGTERM", "finished"]
+            events.unlink()
+
+
 def test_service_keeps_its_data_in_another_directory(debian: Path) -> None:
     move, start = examples("Another data directory")
     tenure = "sudo TENURE_API_KEY_FILE=/srv/tenure/api-key tenure"

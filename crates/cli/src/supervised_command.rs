@@ -160,7 +160,7 @@ pub(crate) async fn run_with_outcome(
         foreground: foreground.starts_in_front(),
         command: task.command.clone(),
     };
-    let launch = Launch { options, environment: environment(&grant, &task) };
+    let launch = Launch { options, environment: environment(tenure, &grant, &task) };
     // 126 is the shell's status for a command that cannot be executed.
     let cannot = |error| Failure::new(Exit::Given(126), explain_spawn_error(&error));
     let watchdog = match Watchdog::start(launch) {
@@ -197,9 +197,14 @@ pub(crate) async fn run_with_outcome(
 }
 
 /// The variables for the command.
-fn environment(grant: &Grant, task: &SupervisedCommand) -> Vec<(&'static str, Option<OsString>)> {
-    let of_grant =
-        grant_variables::of_held_grant(grant).into_iter().map(|(name, value)| (name, Some(value)));
+fn environment(
+    tenure: &Tenure,
+    grant: &Grant,
+    task: &SupervisedCommand,
+) -> Vec<(&'static str, Option<OsString>)> {
+    let of_grant = grant_variables::of_held_grant(tenure, grant)
+        .into_iter()
+        .map(|(name, value)| (name, Some(value)));
     let of_job = task.job.as_ref().map(|job| ("TENURE_SCHEDULED_AT", job.scheduled_at.clone()));
     of_grant.chain(of_job).map(|(name, value)| (name, value.map(OsString::from))).collect()
 }

@@ -26,6 +26,7 @@ mod platform;
 mod portable;
 mod protocol;
 mod runner;
+mod unit_stop;
 
 pub(crate) use exec_error::{explain_spawn_error, is_executable};
 pub(crate) use group::{FORWARDED_SIGNALS, TERMINATING_SIGNALS, end_group};
@@ -48,9 +49,12 @@ use crate::boottime::Boottime;
 use group::{ExitStatus, ProcessChange, signal_set};
 use kill_schedule::{KillSchedule, KillStep};
 use platform::{Events, Platform};
+use unit_stop::UnitStop;
 
 /// How often the rest of a process group is checked once its leader is dead.
 const GROUP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// How long the processes of a failed command may end by themselves, as a `tee` does, or execute their program.
+const FAILURE_DELAY: Duration = Duration::from_millis(250);
 /// Longest message of the wrapper.
 const LINE_BYTES_MAX: usize = 256;
 
@@ -84,6 +88,9 @@ struct WatchdogLoop {
     ended: Option<ExitStatus>,
     /// Whether a signal that asks to end was forwarded.
     got_terminating_signal: bool,
+    /// Whether the command has failed by itself. Its detached processes then stay, as after a success.
+    has_failed: bool,
+    unit_stop: UnitStop,
     schedule: KillSchedule,
     grace: Duration,
     /// Whether the command may be killed.
@@ -111,6 +118,8 @@ impl WatchdogLoop {
             command,
             ended: None,
             got_terminating_signal: false,
+            has_failed: false,
+            unit_stop: UnitStop::of_process(),
             schedule: KillSchedule::new(options.deadline),
             grace: options.grace,
             may_kill: options.may_kill,
@@ -135,25 +144,26 @@ impl WatchdogLoop {
     }
 
     fn run_due_steps(&mut self) {
+        if self.unit_stop.take_due(Boottime::now()) {
+            self.forward(Signal::TERM);
+        }
         while let Some(act) = self.schedule.due(Boottime::now()) {
             match act {
                 KillStep::Terminate => {
                     self.send_unless_ended(FromWatchdog::Terminated);
-                    self.signal_group(Signal::TERM);
-                    // A stopped group would not handle SIGTERM otherwise.
-                    self.signal_group(Signal::CONT);
-                    // Jobs of a shell have groups of their own, and do not end with the shell.
-                    for signal in [Signal::TERM, Signal::CONT] {
-                        self.platform.signal_outside(self.command, getpid(), signal);
+                    if !self.unit_stop.has_reached_all() {
+                        self.signal_all(Signal::TERM);
                     }
+                    // A stopped process would not handle SIGTERM otherwise.
+                    self.signal_all(Signal::CONT);
                 }
-                KillStep::Kill => {
-                    self.send_unless_ended(FromWatchdog::Killed);
-                    self.signal_group(Signal::KILL);
-                }
+                KillStep::Kill => self.send_unless_ended(FromWatchdog::Killed),
             }
         }
-        if self.schedule.is_killed() {
+        if self.schedule.is_killed() && self.has_failed {
+            self.signal_all(Signal::KILL);
+        } else if self.schedule.is_killed() {
+            self.signal_group(Signal::KILL);
             self.platform.end_descendants(getpid());
         }
     }
@@ -171,22 +181,31 @@ impl WatchdogLoop {
                 None => break None,
             }
         };
-        let by_itself =
-            matches!(self.ended, Some(ExitStatus::Exited(_))) && !self.got_terminating_signal;
-        if self.ended.is_some() && !by_itself && self.may_kill {
-            // The signal was meant for the whole command, and the lock is released only after its end.
-            self.schedule.end(Boottime::now(), self.grace);
+        let Some(status) = self.ended.filter(|_| self.may_kill) else { return Ok(()) };
+        let is_ending = self.got_terminating_signal || self.schedule.is_ending();
+        // The lock is released only after the end of the whole command, unless that has succeeded.
+        match status {
+            ExitStatus::Exited(0) if !self.got_terminating_signal => {}
+            ExitStatus::Exited(_) if !is_ending => {
+                self.has_failed = true;
+                self.schedule.end(Boottime::now().plus(FAILURE_DELAY), self.grace);
+            }
+            _ => self.schedule.end(Boottime::now(), self.grace),
         }
         Ok(())
     }
 
-    /// Whether a command that has ended needs no more attention. After a normal exit its background processes may stay,
-    /// as in a shell; after a forced end none may.
+    /// Whether a command that has ended needs no more attention. After a success its background processes may stay, as in
+    /// a shell, after a failure only the detached ones, and after a forced end none.
     fn is_over(&self) -> bool {
-        if !self.schedule.is_ending()
-            || (self.platform.is_group_gone(self.command)
-                && !self.platform.has_descendants(getpid()))
-        {
+        let is_gone = || match self.has_failed {
+            true => !self.platform.has_attached(self.command, getpid()),
+            false => {
+                self.platform.is_group_gone(self.command)
+                    && !self.platform.has_descendants(getpid())
+            }
+        };
+        if !self.schedule.is_ending() || is_gone() {
             return true;
         }
         // Without a wrapper no lock is released, so there is no hurry.
@@ -202,7 +221,7 @@ impl WatchdogLoop {
 
     /// Waits for an event or the next step.
     fn sleep(&self) -> io::Result<()> {
-        let mut until = self.schedule.wake_at();
+        let mut until = self.schedule.wake_at().min(self.unit_stop.wake_at());
         if self.ended.is_some() {
             until = until.min(Boottime::now().plus(GROUP_CHECK_INTERVAL));
         }
@@ -211,12 +230,15 @@ impl WatchdogLoop {
 
     /// Forwards signals to the watchdog, which are meant for the command.
     fn forward_signals(&mut self) {
-        while let Some(number) = self.events.take_signal() {
-            if number == Signal::CHILD.as_raw() {
-                self.platform.reap_orphans(Some(self.command));
-            }
-            if let Some(signal) = Signal::from_named_raw(number).filter(|s| *s != Signal::CHILD) {
-                self.forward(signal);
+        while let Some((number, sender)) = self.events.take_signal() {
+            match Signal::from_named_raw(number) {
+                Some(Signal::CHILD) => self.platform.reap_orphans(Some(self.command)),
+                Some(Signal::TERM) if self.unit_stop.is_manager(sender) => {
+                    self.got_terminating_signal = true;
+                    self.unit_stop.note_signal_of_manager();
+                }
+                Some(signal) => self.forward(signal),
+                None => {}
             }
         }
     }
@@ -249,11 +271,14 @@ impl WatchdogLoop {
                 Some(ToWatchdog::Deadline(deadline)) if self.may_kill => {
                     self.schedule.set(deadline)
                 }
-                Some(ToWatchdog::Signal(number)) => {
-                    if let Some(signal) = Signal::from_named_raw(number) {
-                        self.forward(signal);
+                Some(ToWatchdog::Signal(number)) => match Signal::from_named_raw(number) {
+                    Some(Signal::TERM) => {
+                        self.got_terminating_signal = true;
+                        self.unit_stop.note_signal_of_wrapper(Boottime::now());
                     }
-                }
+                    Some(signal) => self.forward(signal),
+                    None => {}
+                },
                 Some(ToWatchdog::GroupSignal(number)) => {
                     if let Some(signal) = Signal::from_named_raw(number) {
                         self.note_terminating_signal(signal);
@@ -285,6 +310,16 @@ impl WatchdogLoop {
 
     fn note_terminating_signal(&mut self, signal: Signal) {
         self.got_terminating_signal |= TERMINATING_SIGNALS.contains(&signal);
+    }
+
+    /// Signals all processes that have to end.
+    fn signal_all(&self, signal: Signal) {
+        if self.has_failed {
+            return self.platform.signal_attached(self.command, getpid(), signal);
+        }
+        self.signal_group(signal);
+        // Jobs of a shell have groups of their own, and do not end with the shell.
+        self.platform.signal_outside(self.command, getpid(), signal);
     }
 
     fn signal_group(&self, signal: Signal) {

@@ -10,6 +10,8 @@ use rustix::process::{
     set_child_subreaper, waitid,
 };
 
+use crate::grant_variables::{LEASE, TOKENS};
+
 /// Consecutive scans that must find no process: a single one can miss a process that changes its parent meanwhile.
 const EMPTY_SCANS: u32 = 2;
 /// Most scans of one attempt to kill. Processes that are left then (of another user) are scanned again later.
@@ -57,6 +59,36 @@ pub(super) fn signal_outside(group: Pid, ancestor: Pid, signal: Signal) {
             signal_one(id, all[&id].parent, signal);
         }
     }
+}
+
+/// Signals the descendants of `ancestor` that are not detached.
+pub(super) fn signal_attached(ancestor: Pid, signal: Signal) {
+    let all = processes();
+    attached(&all, ancestor).into_iter().for_each(|id| signal_one(id, all[&id].parent, signal));
+}
+
+/// Whether a descendant of `ancestor` runs that is not detached.
+pub(super) fn has_attached(ancestor: Pid) -> bool {
+    (0..EMPTY_SCANS).any(|_| !attached(&processes(), ancestor).is_empty())
+}
+
+/// The running descendants, without detached processes and their own descendants.
+fn attached(all: &HashMap<i32, Stat>, ancestor: Pid) -> Vec<i32> {
+    let (mut ids, mut detached) = (living(all, ancestor), HashSet::new());
+    ids.retain(|id| {
+        !((detached.contains(&all[id].parent) || is_detached(*id)) && detached.insert(*id))
+    });
+    ids
+}
+
+/// Whether a process has the variables of a grant, but not its lease. One with an empty environment is not detached.
+fn is_detached(id: i32) -> bool {
+    let environment = std::fs::read(format!("/proc/{id}/environ")).unwrap_or_default();
+    let has = |name: &str| {
+        let prefix = format!("{name}=");
+        environment.split(|byte| *byte == 0).any(|it| it.starts_with(prefix.as_bytes()))
+    };
+    has(TOKENS) && !has(LEASE)
 }
 
 /// Kills all descendants of `ancestor`, including those that they start meanwhile.

@@ -97,6 +97,14 @@ impl Platform for Linux {
         descendants::end(ancestor);
     }
 
+    fn signal_attached(&self, _group: Pid, ancestor: Pid, signal: Signal) {
+        descendants::signal_attached(ancestor, signal);
+    }
+
+    fn has_attached(&self, _group: Pid, ancestor: Pid) -> bool {
+        descendants::has_attached(ancestor)
+    }
+
     fn has_descendants(&self, ancestor: Pid) -> bool {
         !descendants::are_gone(ancestor)
     }
@@ -117,8 +125,9 @@ impl Events for LinuxEvents {
         await_input([self.signals.as_fd(), self.timer.as_fd()].into_iter().chain(socket), None)
     }
 
-    fn take_signal(&mut self) -> Option<i32> {
-        Some(self.signals.read_signal().ok()??.ssi_signo.cast_signed())
+    fn take_signal(&mut self) -> Option<(i32, Option<u32>)> {
+        let signal = self.signals.read_signal().ok()??;
+        Some((signal.ssi_signo.cast_signed(), Some(signal.ssi_pid)))
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal};
+use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::sync::mpsc;
 
 use super::group::ProcessChange;
@@ -60,6 +60,17 @@ pub(crate) trait Platform {
     /// Kills all descendants of `ancestor`.
     fn end_descendants(&self, _ancestor: Pid) {}
 
+    /// Signals the processes of a command that were not detached from its lock with `env -u TENURE_LEASE`.
+    fn signal_attached(&self, group: Pid, _ancestor: Pid, signal: Signal) {
+        // Fails only if the group is gone.
+        let _ = kill_process_group(group, signal);
+    }
+
+    /// Whether one of those processes runs.
+    fn has_attached(&self, group: Pid, _ancestor: Pid) -> bool {
+        !self.is_group_gone(group)
+    }
+
     /// Whether a descendant of `ancestor` is known to run.
     fn has_descendants(&self, _ancestor: Pid) -> bool {
         false
@@ -72,8 +83,8 @@ pub(crate) trait Events {
     /// earlier.
     fn wait(&self, socket: Option<BorrowedFd<'_>>, until: Boottime) -> io::Result<()>;
 
-    /// The number of a signal that has arrived, without waiting.
-    fn take_signal(&mut self) -> Option<i32>;
+    /// The number of a signal that has arrived, and the ID of its sender if that is known. Does not wait.
+    fn take_signal(&mut self) -> Option<(i32, Option<u32>)>;
 }
 
 /// The best implementation for this system. On Linux, `TENURE_SUPERVISOR=portable` selects that of the other systems.

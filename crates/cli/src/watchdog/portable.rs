@@ -118,9 +118,9 @@ impl Events for PortableEvents {
         await_input([self.signals.as_fd()].into_iter().chain(socket), Some(timeout))
     }
 
-    fn take_signal(&mut self) -> Option<i32> {
+    fn take_signal(&mut self) -> Option<(i32, Option<u32>)> {
         let mut number = [0];
-        self.signals.read_exact(&mut number).ok().map(|()| number[0].into())
+        self.signals.read_exact(&mut number).ok().map(|()| (number[0].into(), None))
     }
 }
 

@@ -124,6 +124,49 @@ fn background_jobs_end_when_the_wrapper_is_killed() {
 }
 
 #[test]
+fn failed_command_leaves_only_detached_processes() {
+    let server = Server::start();
+    let script = "started() { \"$@\" sh -c 'echo $$; exec sleep 60 >/dev/null' 2>/dev/null & }
+        attached=$(started env) scrubbed=$(started env -i) stubborn=$(trap '' TERM; started setsid)
+        echo $attached $scrubbed $stubborn $(started env -u TENURE_LEASE); exit 3";
+    let done =
+        run(&mut server.tenure(["lock", "deploy", "--grace", "100ms", "--", "sh", "-c", script]));
+    let ids = Vec::from_iter(done.stdout.split_whitespace().map(|id| id.parse().unwrap()));
+    let running = Vec::from_iter(ids.iter().copied().map(is_running));
+    ids.into_iter().filter(|id| is_running(*id)).for_each(|id| kill(id, Signal::KILL));
+    assert_eq!((done.code, running), (3, vec![false, false, false, true]), "{}", done.stderr);
+}
+
+/// The test is the service manager, and signals all processes of a unit.
+#[test]
+fn stop_of_a_unit_gives_each_process_one_sigterm() {
+    let server = Server::start();
+    // The outer shell dies of the signal. The inner one ends when its grace is over.
+    let script = "sh -c 'trap \"echo SIGTERM\" TERM; echo $$; while :; do read line; done'; true";
+    let mut command = server.tenure(["lock", "deploy", "--grace", "1s", "--", "sh", "-c", script]);
+    command.env("INVOCATION_ID", "1").env("MANAGERPID", std::process::id().to_string());
+    let mut wrapper = Process::start(&mut command);
+    let inner = wrapper.line().parse().unwrap();
+    let watchdog = children(wrapper.id())[0];
+    let outer = children(watchdog)[0];
+    kill(inner, Signal::TERM);
+    assert_eq!(wrapper.line(), "SIGTERM");
+    [watchdog, outer].into_iter().for_each(|id| kill(id, Signal::TERM));
+    wrapper.signal(Signal::TERM);
+    assert_eq!(wrapper.end().stdout, "");
+}
+
+#[test]
+fn command_gets_the_name_with_and_without_the_prefix() {
+    let mut server = Server::start();
+    server.url += "?prefix=team/";
+    let names =
+        server.stdout_of(&["lock", "a", "--", "printenv", "TENURE_LOCK", "TENURE_FULL_NAME"]);
+    assert_eq!(names, "a\nteam/a\n");
+    assert!(server.stdout_of(&["acquire", "b", "--export"]).contains("TENURE_FULL_NAME=team/b"));
+}
+
+#[test]
 fn background_jobs_end_when_the_watchdog_is_frozen() {
     let server = Server::start();
     let (wrapper, writer) = bash(&server, &SHORT_TTL, JOB);
