@@ -16,6 +16,7 @@ use tenure_api::{
 use tenure_core::{LockName, Note, Permits, RequestId, Weight};
 
 use crate::arguments::{Mode, WaitLimit};
+use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::grant_variables;
 use crate::output::{self, Output, messages, shell_word};
@@ -43,7 +44,7 @@ pub(crate) struct AcquireOptions {
     pub(crate) request_id: Option<RequestId>,
     /// The exit status if the lock is not acquired.
     pub(crate) conflict: Exit,
-    /// Without a server, only a waiter frees the lock of a killed process.
+    /// Without a server, a wait can be too short for the TTL of a killed holder.
     pub(crate) has_server: bool,
 }
 
@@ -103,14 +104,16 @@ pub(crate) async fn acquire_for_command(
     names: &[LockName],
     options: &AcquireOptions,
     signals: &mut Signals,
-    out: &Output,
+    connection: &Connection,
 ) -> Result<Grant, Failure> {
+    let out = connection.out();
     let send = async |wait| match wait {
         Some(wait) => request(tenure, names, options).wait(wait).acquire().await,
         None => request(tenure, names, options).acquire().await,
     };
+    let acquiring = wait_for(send, connection.began(), names, options, out);
     let grant = tokio::select! {
-        acquired = wait_for(send, Instant::now(), names, options, out) => acquired?,
+        acquired = connection.within_time_limit(acquiring) => acquired?,
         never = report_wait(tenure, names, options.mode, &options.note, out) => match never {},
         signal = signals.next_fatal() => return Err(Failure::silent(Exit::signalled(signal))),
     };
@@ -188,9 +191,9 @@ pub(crate) async fn acquire_for_user(
     ttl: Duration,
     options: &AcquireOptions,
     signals: &mut Signals,
-    out: &Output,
+    connection: &Connection,
 ) -> Result<ApiGrant, Failure> {
-    let began = Instant::now();
+    let (began, out) = (connection.began(), connection.out());
     let send = async |wait: Option<Duration>| match options.mode.any {
         true => tenure.raw().acquire_any(body(names, ttl, options), wait).await,
         false => tenure.raw().acquire_through_session(body(names, ttl, options), wait).await,
@@ -202,7 +205,7 @@ pub(crate) async fn acquire_for_user(
         request.acquire(|| options.wait.left_since(began), waiting).await
     };
     tokio::select! {
-        acquired = acquiring => acquired,
+        acquired = connection.within_time_limit(acquiring) => acquired,
         never = report_wait(tenure, names, options.mode, &options.note, out) => match never {},
         signal = signals.next_fatal() => Err(Failure::silent(Exit::signalled(signal))),
     }
@@ -306,12 +309,10 @@ fn describe_missing(names: &[LockName], mode: Mode) -> String {
 
 fn advice(name: &LockName, options: &AcquireOptions) -> String {
     let see_why = format!("see: tenure why {}", shell_word(name.as_str()));
-    if options.has_server {
+    if options.has_server || options.wait == WaitLimit::None {
         return see_why;
     }
-    format!(
-        "{see_why}; without a server, the lock of a killed process is freed only by a --wait that is longer than its TTL"
-    )
+    format!("{see_why}; without a server, the TTL of a killed holder passes only during waits")
 }
 
 /// Why the locks were not acquired, with the exit status.

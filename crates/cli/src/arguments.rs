@@ -42,7 +42,7 @@ pub(crate) struct Global {
         help_heading = "Connection"
     )]
     pub(crate) key: Option<PathBuf>,
-    /// How long to retry an unreachable server [env: TENURE_CONNECT_TIMEOUT] [default: 10s]
+    /// How long to retry an unreachable server, unless --wait is longer [env: TENURE_CONNECT_TIMEOUT] [default: 10s]
     #[arg(long, global = true, value_name = "DUR", value_parser = duration, help_heading = "Connection")]
     pub(crate) connect_timeout: Option<Duration>,
     /// Print JSON

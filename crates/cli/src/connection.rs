@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io::IsTerminal;
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tenure::config::{self, ApiKey, Settings};
 use tenure::{Connect, Outage, Reachability, Tenure};
@@ -11,13 +11,12 @@ use tenure_core::Note;
 use tenure_store::{PathResolver, UnclearPath};
 use tokio::runtime::Builder;
 
-use crate::arguments::Global;
+use crate::arguments::{Global, WaitLimit};
 use crate::connect_errors;
 use crate::failure::{Exit, Failure};
-use crate::grant_variables::variable;
 use crate::output::{self, Output};
+use crate::service_key;
 use crate::supervised_command::Signals;
-use crate::{service_key, sudo};
 
 /// Default of `--connect-timeout`.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -29,6 +28,11 @@ const REPORT_WAIT_AFTER: Duration = Duration::from_secs(1);
 const REPORT_WAIT_AFTER_IN_LOGS: Duration = Duration::from_secs(30);
 /// A renewal that takes longer has a problem.
 const RENEWAL_DELAY_MAX: Duration = Duration::from_millis(200);
+
+/// How long after the end of `--wait` the server may take to say that the lock is still held.
+const LAST_ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// A request without a response for this long is an outage.
+const OUTAGE_MIN: Duration = Duration::from_secs(1);
 
 /// Time limit for closing the session when the program exits.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -68,6 +72,9 @@ pub(crate) struct Connection {
     reachability: Reachability,
     session_ttl: Option<Duration>,
     session_note: Option<Note>,
+    /// When the command began.
+    began: Instant,
+    wait: WaitLimit,
     out: Output,
 }
 
@@ -91,17 +98,23 @@ impl Connection {
         };
         let mut settings =
             config::of_process(given.clone()).map_err(|error| Failure::usage(error.to_string()))?;
-        let is_named = given.url.is_some() || variable("TENURE_URL").is_some();
-        if !is_named && settings.url.as_deref() == Some(config::DEFAULT_URL) {
-            sudo::warn_of_hidden_login();
-        }
         if let Some(key) = service_key::find(&settings) {
             given.api_key = Some(key.clone());
             settings.api_key = Some(key);
         }
         let out = Output::new(global.json, global.quiet, global.verbose);
         let reachability = Reachability::default();
-        Ok(Connection { given, settings, reachability, session_ttl: None, session_note: None, out })
+        let (began, wait) = (Instant::now(), WaitLimit::None);
+        Ok(Connection {
+            given,
+            settings,
+            reachability,
+            session_ttl: None,
+            session_note: None,
+            began,
+            wait,
+            out,
+        })
     }
 
     /// With this session TTL.
@@ -112,6 +125,58 @@ impl Connection {
     /// With this note for its session, in place of one that names `tenure`.
     pub(crate) fn session_note(self, note: Note) -> Self {
         Connection { session_note: Some(note), ..self }
+    }
+
+    /// With this `--wait`, which also counts in an outage if it is longer than the connect timeout.
+    pub(crate) fn waiting(self, wait: WaitLimit) -> Self {
+        Connection { wait, ..self }
+    }
+
+    /// Zero for a wait without a limit, which begins only when the server has been reached.
+    fn limited_wait(&self) -> Duration {
+        match self.wait {
+            WaitLimit::AtMost(wait) => wait,
+            WaitLimit::None | WaitLimit::Unlimited => Duration::ZERO,
+        }
+    }
+
+    /// When the command began, from which its time limits count.
+    pub(crate) fn began(&self) -> Instant {
+        self.began
+    }
+
+    /// Ends calls that are in an outage when the command's time is over. Otherwise their own limits would add up.
+    /// A wait without a limit outlasts an outage.
+    pub(crate) async fn within_time_limit<T>(
+        &self,
+        calls: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        if self.wait == WaitLimit::Unlimited {
+            return calls.await;
+        }
+        // A little later than a first call gives up, whose error says more.
+        let limit = self
+            .limited_wait()
+            .max(self.connect_timeout())
+            .saturating_add(REACHABILITY_CHECK_INTERVAL);
+        let late_outage = async {
+            tokio::time::sleep(limit.saturating_sub(self.began.elapsed())).await;
+            loop {
+                match self.outage() {
+                    Some(outage) if outage.lasts >= OUTAGE_MIN => return outage,
+                    _ => tokio::time::sleep(REACHABILITY_CHECK_INTERVAL).await,
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            done = calls => done,
+            outage = late_outage => {
+                let (url, took) = (config::shown(self.url()), output::format_duration(self.began.elapsed()));
+                let why = format!("{url} is unavailable after {took}, and the outcome is unknown: {}", outage.why);
+                Err(Failure::new(Exit::Unavailable, why))
+            }
+        }
     }
 
     /// The settings from all sources.
@@ -158,6 +223,14 @@ impl Connection {
     ) -> Result<(), Failure> {
         // Boxed, so that the executor is compiled once and not for each command.
         self.run_boxed(Box::pin(command(self)))
+    }
+
+    /// Like [`Self::run`], for a command whose calls share one [time limit](Self::within_time_limit).
+    pub(crate) fn run_within_time_limit(
+        &self,
+        command: impl AsyncFnOnce(&Connection) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.run(async |connection| connection.within_time_limit(command(connection)).await)
     }
 
     fn run_boxed(
@@ -228,8 +301,10 @@ impl Connection {
         let connect_timeout = self.connect_timeout();
         let mut connect = Tenure::at(url)
             .settings(self.given.clone())
-            .connect_timeout(connect_timeout)
-            .wait_allowance(connect_timeout)
+            .connect_timeout(connect_timeout.max(self.limited_wait()))
+            .wait_allowance(
+                connect_timeout.saturating_sub(self.limited_wait()).max(LAST_ANSWER_TIMEOUT),
+            )
             // The supervisor applies `--grace` to the whole validity.
             .grace(Duration::ZERO)
             .reachability(&self.reachability);
@@ -277,7 +352,10 @@ impl Connection {
             std::mem::forget(tenure);
         } else {
             // If this fails, the session expires by itself. The work of the program is done.
-            let _ = tokio::time::timeout(CLOSE_TIMEOUT, tenure.close()).await;
+            let is_unavailable = done.as_ref().is_err_and(|it| it.exit() == Exit::Unavailable);
+            let has_waited = is_unavailable && self.outage().is_some();
+            let limit = if has_waited { REACHABILITY_CHECK_INTERVAL } else { CLOSE_TIMEOUT };
+            let _ = tokio::time::timeout(limit, tenure.close()).await;
         }
         let why = |failure: Failure| match &unrenewed {
             Some(outage) => failure.because(&outage.why),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tenure::Grant;
+use tenure::{Grant, Tenure};
 use tenure_api::Grant as ApiGrant;
 use tenure_core::{Lease, LockName, Owner, SessionHandle, Token};
 
@@ -29,20 +29,21 @@ pub(crate) fn outer_lease() -> Option<Lease> {
 pub(crate) type Variables = Vec<(&'static str, String)>;
 
 /// Variables for a grant that this program keeps alive.
-pub(crate) fn of_held_grant(grant: &Grant) -> Variables {
+pub(crate) fn of_held_grant(tenure: &Tenure, grant: &Grant) -> Variables {
     let tokens = grant.tokens().iter().map(|(name, token)| (name.clone(), *token)).collect();
     let first = (grant.name().clone(), grant.token());
-    variables(&first, tokens, grant.lease(), grant.owner(), grant.session())
+    variables(tenure.prefix(), &first, tokens, grant.lease(), grant.owner(), grant.session())
 }
 
 /// Variables for a grant that the user keeps; `None` if the response has no lease.
-pub(crate) fn of_api_grant(grant: &ApiGrant) -> Option<Variables> {
+pub(crate) fn of_api_grant(tenure: &Tenure, grant: &ApiGrant) -> Option<Variables> {
     let tokens = grant.tokens();
     let first = tokens.first()?.clone();
-    Some(variables(&first, tokens, grant.lease?, &grant.owner, None))
+    Some(variables(tenure.prefix(), &first, tokens, grant.lease?, &grant.owner, None))
 }
 
 fn variables(
+    prefix: &str,
     (name, token): &(LockName, Token),
     tokens: Vec<(LockName, Token)>,
     lease: Lease,
@@ -60,5 +61,6 @@ fn variables(
         ("TENURE_OWNER", owner.to_string()),
     ];
     variables.extend(session.map(|session| (SESSION, session.to_string())));
+    variables.push(("TENURE_FULL_NAME", format!("{prefix}{name}")));
     variables
 }

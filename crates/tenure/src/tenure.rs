@@ -112,6 +112,11 @@ impl Tenure {
         Owner::new(&self.client.names, label)
     }
 
+    /// The text that the URL's `?prefix=` puts before each name; empty without one.
+    pub fn prefix(&self) -> &str {
+        self.client.namespace.as_str()
+    }
+
     /// A job that runs once for each time of a cron expression, such as `15 2 * * *`; see [`Once`]. The program still
     /// needs a timer that calls this.
     pub fn scheduled(&self, name: impl IntoText<LockName>, schedule: &str) -> Once<'_> {

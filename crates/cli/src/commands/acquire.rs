@@ -76,17 +76,18 @@ pub(crate) fn run(arguments: AcquireArgs, global: &Global) -> Result<(), Failure
     // A wait uses a session, and the API key may allow no longer TTL than that of the lock.
     let connection = Connection::new(global)?.session_ttl(arguments.ttl.min(SESSION_TTL_DEFAULT));
     options.has_server = connection.uses_server();
-    connection.session_note(options.note.clone()).run(async |connection| {
+    connection.session_note(options.note.clone()).waiting(options.wait).run(async |connection| {
         let (ttl, out) = (arguments.ttl, connection.out());
-        let show = |grant: &ApiGrant| match (&options.request_id, &grant.name) {
+        let show = |tenure: &Tenure, grant: &ApiGrant| match (&options.request_id, &grant.name) {
             // The logs of a pipeline must not have the lease.
             (Some(_), Some(name)) if !arguments.export && !out.json => out.line(name.as_str()),
-            _ => print(grant, arguments.export, out),
+            _ => print(tenure, grant, arguments.export, out),
         };
         let act = async |tenure: &Tenure, signals: &mut Signals| {
             let grant =
-                acquire::acquire_for_user(tenure, &names, ttl, &options, signals, out).await?;
-            let printed = show(&grant);
+                acquire::acquire_for_user(tenure, &names, ttl, &options, signals, connection)
+                    .await?;
+            let printed = show(tenure, &grant);
             if let (Err(_), Some(lease), None) = (&printed, grant.lease, &options.request_id) {
                 // The user has not seen the lease, so the lock would stay held until it expires.
                 let _ = raw_calls(tenure, names.first()).release(lease).await;
@@ -98,11 +99,16 @@ pub(crate) fn run(arguments: AcquireArgs, global: &Global) -> Result<(), Failure
 }
 
 /// Prints a grant that the user keeps from now on.
-pub(super) fn print(grant: &ApiGrant, export: bool, out: &Output) -> Result<(), Failure> {
+pub(super) fn print(
+    tenure: &Tenure,
+    grant: &ApiGrant,
+    export: bool,
+    out: &Output,
+) -> Result<(), Failure> {
     if out.json {
         return out.json(grant);
     }
-    let variables = grant_variables::of_api_grant(grant).ok_or_else(|| {
+    let variables = grant_variables::of_api_grant(tenure, grant).ok_or_else(|| {
         Failure::new(
             Exit::NotUnderstood,
             "the response has no lease (is this the URL of a Tenure server?)",

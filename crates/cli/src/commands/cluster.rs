@@ -10,7 +10,6 @@ use tenure_api::ClusterStatus;
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::output::{Cell, Style};
 use crate::server_health::{self, NotReady};
 
 /// Show or change the nodes of a cluster; back up or restore its state
@@ -45,6 +44,8 @@ pub(crate) enum ClusterCommand {
 #[derive(Subcommand, Debug)]
 pub(crate) enum Members {
     /// Show the members, the leader, the replication lag and the versions
+    ///
+    /// Exit status 69: the cluster has no leader.
     #[command(after_help = "Example:\n  tenure cluster status")]
     Status,
     /// Add a running node that has no data, or one that has lost its data
@@ -113,19 +114,21 @@ fn run_members(members: Members, global: &Global) -> Result<(), Failure> {
 
 async fn show_status(connection: &Connection, status: &ClusterStatus) -> Result<(), Failure> {
     let (out, cluster) = (connection.out(), &status.cluster);
-    if out.json {
-        return out.json(status);
-    }
-    members::show_status(status, out)?;
-    if cluster.leader.is_some() || cluster.members.len() < 2 {
+    if out.json { out.json(status) } else { members::show_status(status, out) }?;
+    if cluster.leader.is_some() {
         return Ok(());
     }
     // The server knows why there is no leader: which nodes are down, and how many are needed.
     let url = connection.settings().url.as_deref().unwrap_or(DEFAULT_URL);
-    match server_health::ready_server(connection, url).await? {
-        Err(NotReady::Reported(why)) => out.cells(&[Cell::new(why, Style::Alert)]),
-        Ok(_) | Err(NotReady::NoAnswer(_)) => Ok(()),
-    }
+    let why = match server_health::ready_server(connection, url).await? {
+        // A server over a database has no leader.
+        Ok(_) if cluster.members.len() < 2 => return Ok(()),
+        Err(NotReady::Reported(why)) => why,
+        Ok(_) | Err(NotReady::NoAnswer(_)) => {
+            "the node that has answered knows no leader".to_owned()
+        }
+    };
+    Err(Failure::new(Exit::Unavailable, why))
 }
 
 fn failed(error: tenure::Error) -> Failure {

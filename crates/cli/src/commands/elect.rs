@@ -10,7 +10,7 @@ use tenure_core::budget::default_grace;
 use tenure_core::{LockName, Note};
 
 use crate::acquire::{self, AcquireOptions};
-use crate::arguments::{self, Global, Name};
+use crate::arguments::{self, Global, Name, WaitLimit};
 use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::output::{Cell, reader};
@@ -52,7 +52,9 @@ pub(crate) fn run(arguments: ElectArgs, global: &Global) -> Result<(), Failure> 
         return connection.run(async |connection| follow(connection, arguments.name.get()).await);
     }
     let connection = connection.session_note(acquire::note_for(&arguments.command));
-    connection.run(async |connection| lead(connection, arguments).await)
+    connection
+        .waiting(WaitLimit::Unlimited)
+        .run(async |connection| lead(connection, arguments).await)
 }
 
 /// Long enough to renew the session before SIGTERM is due.
@@ -85,7 +87,8 @@ async fn lead(connection: &Connection, arguments: ElectArgs) -> Result<(), Failu
     let out = connection.out();
     let act = async |tenure: &Tenure, signals: &mut Signals| {
         let names = std::slice::from_ref(&name);
-        let grant = acquire::acquire_for_command(tenure, names, &options, signals, out).await?;
+        let grant =
+            acquire::acquire_for_command(tenure, names, &options, signals, connection).await?;
         supervised_command::run(tenure, grant, task, signals, out).await
     };
     connection.hold(act).await

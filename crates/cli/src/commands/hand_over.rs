@@ -38,9 +38,9 @@ pub(crate) fn run(arguments: HandOverArgs, global: &Global) -> Result<(), Failur
     let none = || Failure::usage("no lock given: add its NAME, or set TENURE_LOCK");
     let name = name.ok_or_else(none)?;
     let lease = lease.read(Some(&name))?;
-    Connection::new(global)?.run(async |connection| {
+    Connection::new(global)?.run_within_time_limit(async |connection| {
         let tenure = connection.connect().await?;
         let grant = tenure.raw().hand_over(name, lease, Some(ttl)).await?;
-        acquire::print(&grant, export, connection.out())
+        acquire::print(&tenure, &grant, export, connection.out())
     })
 }

@@ -30,8 +30,8 @@ const NO_SHELLS: [&str; 6] = ["nologin", "false", "true", "sync", "halt", "shutd
 /// unreachable; 75 lock lost while the command ran; 77 API key rejected; 126/127 command cannot be executed.
 ///
 /// The environment of the command has TENURE_LOCK, TENURE_TOKEN, TENURE_TOKENS (JSON), TENURE_LEASE, TENURE_SESSION and
-/// TENURE_OWNER. Send TENURE_TOKEN with every write: only this fencing token protects your data from the late write of
-/// a paused holder.
+/// TENURE_OWNER. TENURE_FULL_NAME is the lock's name with the prefix of the URL. Send it and TENURE_TOKEN with every
+/// write: only this fencing token protects your data from the late write of a paused holder.
 #[derive(Args, Debug)]
 #[command(
     override_usage = "tenure lock NAME… [FLAGS] -- CMD [ARGS…]\n       tenure lock NAME… [FLAGS] -c 'SHELL LINE'",
@@ -107,11 +107,11 @@ pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
         ..AcquireOptions::default()
     };
     let names = arguments.names.all(arguments.mode)?;
-    connection.run(async |connection| {
+    connection.waiting(options.wait).run(async |connection| {
         let out = connection.out();
         let act = async |tenure: &Tenure, signals: &mut Signals| {
             let grant =
-                acquire::acquire_for_command(tenure, &names, &options, signals, out).await?;
+                acquire::acquire_for_command(tenure, &names, &options, signals, connection).await?;
             supervised_command::run(tenure, grant, task, signals, out).await
         };
         connection.hold(act).await

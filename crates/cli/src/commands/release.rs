@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use futures::future::join_all;
 use tenure::{GrantError, Tenure};
 use tenure_api::{GrantRelease, Released};
 use tenure_core::{LockName, RequestId};
@@ -38,73 +39,70 @@ pub(crate) fn run(arguments: ReleaseArgs, global: &Global) -> Result<(), Failure
     let ReleaseArgs { name, lease: given, id } = arguments;
     let request = id.with_name(name.as_ref());
     let lease = request.is_none().then(|| given.read(name.as_ref())).transpose()?;
-    Connection::new(global)?.run(async |connection| {
-        let tenure = connection.connect().await?;
-        let released = match (request, lease) {
-            (Some((id, names)), _) => {
-                report_earlier_end(&tenure, &id, &names, connection.out()).await;
-                cancel(&tenure, id, names).await.map(GrantRelease::from)
-            }
-            (None, lease) => {
-                raw_calls(&tenure, name.as_ref())
-                    .release_with_names(lease.expect("it was read"))
-                    .await
-            }
-        };
-        let released = released.map_err(|error| match error {
-            GrantError::Other(error) => shared_id::failure(error),
-            lost => given.failed(name.as_ref(), lost),
-        })?;
-        report(&released, connection.out())
+    let failure = |error| match error {
+        GrantError::Other(error) => shared_id::failure(error),
+        lost => given.failed(name.as_ref(), lost),
+    };
+    Connection::new(global)?.run_within_time_limit(async |connection| {
+        let (tenure, out) = (connection.connect().await?, connection.out());
+        if let Some((id, names)) = request {
+            // All at once, so that a lock that cannot be reached keeps no other one held.
+            let results = join_all(names.iter().map(|name| cancel(&tenure, name, &id))).await;
+            let results: Vec<_> = results.into_iter().collect::<Result<_, _>>().map_err(failure)?;
+            return report_cancellation(&names, results, out);
+        }
+        let raw = raw_calls(&tenure, name.as_ref());
+        report(&raw.release_with_names(lease.expect("it was read")).await.map_err(failure)?, out)
     })
 }
 
 fn report(result: &GrantRelease, out: &Output) -> Result<(), Failure> {
-    let released = &result.release;
-    if !out.quiet && released.cancelled && !released.released {
-        output::print_message(
-            "nothing was released: this API key held no lock of this name with this request ID",
-        );
-    }
     if !out.quiet && !result.locks.is_empty() {
         let names =
             messages::join_names(BTreeSet::from_iter(result.locks.iter().map(|it| &it.name)));
         output::print_message(&format!("released all locks of this lease: {names}"));
     }
-    match released {
+    match &result.release {
         _ if out.json => out.json(result),
         _ if out.quiet => Ok(()),
-        _ if released.cancelled && released.released => {
-            out.line("request cancelled and lock released")
-        }
-        _ if released.cancelled => out.line("request cancelled"),
-        _ if !released.released => out.line("there was nothing to release"),
-        _ => out.cells(&[
+        released if !released.released => out.line("there was nothing to release"),
+        released => out.cells(&[
             "released, held for".into(),
             Cell::new(format_duration(released.held_for.get()), Style::Strong),
         ]),
     }
 }
 
-/// The server answers a repeated cancellation as it has answered the first, which may have been that of another pipeline.
-async fn report_earlier_end(tenure: &Tenure, id: &RequestId, names: &[LockName], out: &Output) {
-    if !out.quiet
-        && shared_id::find(tenure, names, id).await.is_err_and(|it| shared_id::has_ended(&it))
-    {
-        output::print_message("this request ID has ended before, so this command frees nothing");
+/// `results` are those of the names, in their order.
+fn report_cancellation(
+    names: &[LockName],
+    results: Vec<Released>,
+    out: &Output,
+) -> Result<(), Failure> {
+    let freed = names.iter().zip(&results).filter(|(_, result)| result.released);
+    let freed = messages::join_names(freed.map(|(name, _)| name));
+    let result = results.into_iter().max_by_key(|it| (it.released, it.cancelled));
+    let result = result.expect("an ID requires a name");
+    if !out.quiet && !result.released {
+        output::print_message(
+            "nothing was released: this API key holds no lock of this name with this request ID",
+        );
+    }
+    match (result.cancelled, result.released) {
+        _ if out.json || out.quiet => report(&result.into(), out),
+        (true, true) => {
+            out.line(&output::clean(&format!("request cancelled and lock released ({freed})")))
+        }
+        (true, false) => out.line("request cancelled"),
+        (false, _) => report(&result.into(), out),
     }
 }
 
-/// Cancels the request at each lock, even after a failure. Returns the result that says most.
-async fn cancel(
-    tenure: &Tenure,
-    id: RequestId,
-    names: Vec<LockName>,
-) -> Result<Released, GrantError> {
-    let mut results = Vec::new();
-    for name in names {
-        results.push(tenure.raw().release_request(vec![name], id.clone()).await);
-    }
-    let all: Vec<Released> = results.into_iter().collect::<Result<_, _>>()?;
-    Ok(all.into_iter().max_by_key(|it| it.released).expect("an ID requires a name"))
+/// Cancels the request at one lock, and returns what this call has done.
+async fn cancel(tenure: &Tenure, name: &LockName, id: &RequestId) -> Result<Released, GrantError> {
+    // The server answers a repeated cancellation as it has answered the first.
+    let found = tenure.raw().find(name.clone(), id.clone()).await;
+    let has_ended = found.is_err_and(|error| shared_id::has_ended(&error));
+    let result = tenure.raw().release_request(vec![name.clone()], id.clone()).await?;
+    Ok(if has_ended { Released { released: false, cancelled: false, ..result } } else { result })
 }

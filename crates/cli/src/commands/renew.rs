@@ -41,7 +41,7 @@ pub(crate) fn run(arguments: RenewArgs, global: &Global) -> Result<(), Failure> 
     let RenewArgs { name, lease: given, id, ttl, export } = arguments;
     let request = id.with_name(name.as_ref());
     let lease = request.is_none().then(|| given.read(name.as_ref())).transpose()?;
-    Connection::new(global)?.run(async |connection| {
+    Connection::new(global)?.run_within_time_limit(async |connection| {
         let tenure = connection.connect().await?;
         let out = connection.out();
         let renewed = if let Some((id, names)) = request {
@@ -49,7 +49,7 @@ pub(crate) fn run(arguments: RenewArgs, global: &Global) -> Result<(), Failure> 
             let mut grant = found.ok_or_else(|| Failure::new(Exit::Lost, NOT_FOUND))?;
             let renewed = shared_id::renew(&tenure, &mut grant, ttl).await?;
             if export {
-                acquire::print(&grant, export, out)?;
+                acquire::print(&tenure, &grant, export, out)?;
             }
             renewed
         } else {

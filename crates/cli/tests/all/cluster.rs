@@ -397,7 +397,7 @@ fn lost_majority_is_reported_with_the_missing_nodes() {
     let missing = "1 of 3 nodes answers, 2 are needed; down: 1, 3";
     let node = &nodes[1];
     eventually("it is noticed", || run(&mut node.tenure(["health"])).stderr.contains(missing));
-    for (line, code) in [(&["status"][..], 69), (&["health"], 1), (&["cluster", "status"], 0)] {
+    for (line, code) in [(&["status"][..], 69), (&["health"], 1), (&["cluster", "status"], 69)] {
         let mut command = node.tenure(line);
         // A command that retries would outlast the time limit of the test.
         command.env("TENURE_CONNECT_TIMEOUT", "1h");

@@ -1,5 +1,7 @@
 //! A server runs, but its database is stopped.
 
+use std::time::Instant;
+
 use tenure_test_databases::postgres::Postgres;
 
 use crate::server::{Process, Server, run};
@@ -31,6 +33,25 @@ fn holder_and_new_commands_give_the_reason_of_the_server() {
         let done = command.end();
         let last = done.stderr.lines().last().unwrap_or_default();
         assert!(done.code == code && last.contains(REASON), "{}: {}", done.code, done.stderr);
+    }
+}
+
+#[test]
+fn time_limits_do_not_add_up() {
+    let (postgres, server) = start();
+    postgres.stop().unwrap();
+    let lines = [
+        "lock b --wait=6s --connect-timeout=5s -- true",
+        "acquire b --wait=5s --connect-timeout=6s",
+        "acquire b --wait=6s --connect-timeout=5s --request-id=pipeline-1",
+        "release c d e --any --request-id=pipeline-1 --connect-timeout=6s",
+        "once b --every=1h --wait=6s --connect-timeout=5s -- true",
+    ];
+    let began = Instant::now();
+    let commands = lines.map(|line| Process::start(&mut server.tenure(line.split(' '))));
+    for (line, command) in lines.into_iter().zip(commands) {
+        let (done, took) = (command.end(), began.elapsed().as_secs());
+        assert!(done.code == 69 && (6..11).contains(&took), "{line}: {took} s, {}", done.stderr);
     }
 }
 
