@@ -156,6 +156,35 @@ async fn revisions_jump_after_a_failover() {
 }
 
 #[tokio::test]
+async fn the_defaults_of_sessions_do_not_matter() {
+    let server = start();
+    for default in [
+        "sql_safe_updates = 1",
+        "completion_type = CHAIN",
+        "completion_type = 'RELEASE'",
+        "sql_select_limit = 1",
+        "max_join_size = 1",
+        "sql_mode = 'ORACLE,EMPTY_STRING_IS_NULL'",
+    ] {
+        let database = server.new_database();
+        server.run("", &format!("SET GLOBAL {default}"));
+        let store = open(&server, server.port, &database, "").await;
+        let before = create(&*store, "a").await;
+        server.run(&database, "UPDATE tenure_meta SET value = 'failed over' WHERE name = 'server'");
+        let store = open(&server, server.port, &database, "").await;
+        let written = store.write_if(&key("a"), value(""), Expected::Revision(before)).await;
+        assert!(matches!(written, Ok(Written::At(_))), "{default}: {written:?}");
+        create(&*store, "b").await;
+        assert_eq!(text(&*store, "a").await, "", "{default}");
+        store.latest_cursor().await.unwrap();
+        let listed = store.list(&all(), Page { after: None, limit: 9 }).await.unwrap();
+        assert_eq!(listed.rows.len(), 2, "{default}");
+        let name = default.split(' ').next().unwrap();
+        server.run("", &format!("SET GLOBAL {name} = DEFAULT"));
+    }
+}
+
+#[tokio::test]
 async fn a_locked_row_is_unavailable() {
     use sqlx::{ConnectOptions, Connection, Executor};
     let database = sql::new_database_with_tables(&*SERVER).await;

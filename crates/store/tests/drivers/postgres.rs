@@ -163,6 +163,17 @@ async fn synchronous_commit_is_enabled_for_each_write() {
 }
 
 #[tokio::test]
+async fn a_reload_cannot_change_the_settings_of_a_session() {
+    let url = url(&*SERVER, SERVER.port, &SERVER.new_database(), "");
+    let database = tenure_store::SqlDatabase::open(&url).await.unwrap();
+    let text = "SELECT source FROM pg_settings \
+        WHERE name IN ('synchronous_commit', 'quote_all_identifiers')";
+    let sources = tenure_store::SqlStatement { text: text.into(), values: vec![] };
+    let sources = database.read(&sources).await.unwrap();
+    assert_eq!(sources.concat(), [Some("session".to_owned()), Some("session".to_owned())]);
+}
+
+#[tokio::test]
 async fn a_synchronous_replica_takes_over_without_losing_writes() {
     let primary = start();
     let replica = primary.replica().unwrap();

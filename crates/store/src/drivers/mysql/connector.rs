@@ -16,6 +16,18 @@ use crate::url::StoreUrl;
 
 const PORT: u16 = 3306;
 
+/// What the statements rely on, whatever the server's defaults are: a commit starts no transaction and keeps the connection,
+/// no statement is refused or cut short for its size, whole keys are sorted, and duplicates are detected at once.
+///
+/// Other SQL modes change the syntax, truncate values, or turn an empty value into NULL. The checks of dates stay, because
+/// row locks write the user's columns.
+const SESSION: &str = "SET SESSION autocommit = 1, completion_type = 'NO_CHAIN', \
+    sql_safe_updates = 0, sql_big_selects = 1, sql_select_limit = 18446744073709551615, \
+    max_sort_length = 4096, unique_checks = 1, \
+    sql_mode = CONCAT_WS(',', 'STRICT_TRANS_TABLES,ERROR_FOR_DIVISION_BY_ZERO,NO_ENGINE_SUBSTITUTION', \
+    IF(FIND_IN_SET('NO_ZERO_DATE', @@sql_mode), 'NO_ZERO_DATE', NULL), \
+    IF(FIND_IN_SET('NO_ZERO_IN_DATE', @@sql_mode), 'NO_ZERO_IN_DATE', NULL))";
+
 /// One server, which must be writable.
 pub(super) struct MySqlHost(MySqlConnectOptions);
 
@@ -61,12 +73,11 @@ impl Host for MySqlHost {
         let mut connection = self.log_in().await?;
         connection.execute("SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED").await?;
         let lock_wait = (timeout / 4).as_secs().max(1);
-        let settings =
-            format!("SET SESSION autocommit = 1, innodb_lock_wait_timeout = {lock_wait}");
+        let settings = format!("{SESSION}, innodb_lock_wait_timeout = {lock_wait}");
         connection.execute(AssertSqlSafe(settings)).await?;
         if is_galera(&mut connection).await? {
-            // Reads wait for writes that were committed on other nodes.
-            connection.execute("SET SESSION wsrep_sync_wait = 1").await?;
+            // Reads and the conditions of updates wait for writes that were committed on other nodes.
+            connection.execute("SET SESSION wsrep_sync_wait = 3").await?;
         }
         self.check_role(&mut connection).await?;
         Ok(connection)

@@ -131,7 +131,7 @@ impl Host for PgHost {
         let settings = format!(
             "SET statement_timeout = {}; SET lock_timeout = {}; \
              SET default_transaction_isolation = 'read committed'; SET client_min_messages = warning; \
-             SELECT current_setting('synchronous_standby_names') <> ''",
+             SET quote_all_identifiers = off; SELECT current_setting('synchronous_standby_names') <> ''",
             (timeout * 4 / 5).as_millis(),
             (timeout / 4).as_millis(),
         );

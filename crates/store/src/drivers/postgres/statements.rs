@@ -129,14 +129,15 @@ pub(super) async fn get(
 /// old versions of rows that a long transaction keeps.
 pub(super) async fn fix_plans(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
     let set = "SET plan_cache_mode = force_generic_plan; SET enable_seqscan = off; \
+               SET enable_indexscan = on; SET enable_nestloop = on; \
                SET enable_bitmapscan = off; SET jit = off; SET max_parallel_workers_per_gather = 0";
     connection.execute(raw_sql(set)).await.map(drop)
 }
 
-/// Lets each commit wait for the disk, whatever the default of the server or the user is.
+/// Lets each commit wait for the disk, whatever the default of the server or the user is, or becomes by a reload.
 pub(super) async fn sync_commits(connection: &mut PgConnection) -> Result<(), sqlx::Error> {
-    let set = "SELECT set_config('synchronous_commit', 'on', false) \
-               WHERE current_setting('synchronous_commit') IN ('off', 'local', 'remote_write')";
+    let set = "SELECT set_config('synchronous_commit', CASE current_setting('synchronous_commit') \
+               WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, false)";
     connection.execute(raw_sql(set)).await.map(drop)
 }
 

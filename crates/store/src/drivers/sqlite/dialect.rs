@@ -1,7 +1,7 @@
 //! Statements on any tables: see [`crate::SqlDatabase`].
 
 use async_trait::async_trait;
-use sqlx::sqlite::{SqliteConnection, SqliteSynchronous};
+use sqlx::sqlite::SqliteConnection;
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, raw_sql};
 
 use super::setup::{self, SqliteFile};
@@ -29,7 +29,6 @@ pub(crate) async fn executor(
         // Shorter than the time limit of the request, so that a statement is not executed after the client has given
         // up.
         .busy_timeout(options.timeout / 4)
-        .synchronous(SqliteSynchronous::Full)
         .disable_statement_logging();
     connected_pool(SqliteFile::with(file), 1, options.timeout).await.map_err(|error| match error {
         ConnectError::Client(error) => setup::open_error(url, &error),

@@ -50,7 +50,7 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Sqlite, OpenError> {
     let file = connect_options(&path, options.timeout);
     let id = prepare(url, &file, options.timeout).await?;
     // If the file is deleted, a new one would have no tables.
-    let file = file.create_if_missing(false).synchronous(SqliteSynchronous::Full);
+    let file = file.create_if_missing(false);
     let writer = Pool::new(SqliteFile::with(file.clone()), 1, options.timeout);
     let readers = Pool::new(SqliteFile::with(file), options.connections_max, options.timeout);
     Ok(Sqlite { id, options, writer, readers, warnings })
@@ -78,7 +78,9 @@ pub(super) fn check_local(url: &StoreUrl, path: &Path) -> Result<Option<String>,
 /// The options that all connections to a file have.
 pub(super) fn file_options(path: &Path) -> SqliteConnectOptions {
     // On macOS a plain `fsync` leaves the data in the cache of the drive. Other systems ignore the pragma.
-    SqliteConnectOptions::new().filename(path).pragma("fullfsync", "ON")
+    let options = SqliteConnectOptions::new().filename(path).pragma("fullfsync", "ON");
+    // The same as `FULL` with a write-ahead log. A rollback journal commits by its deletion, which only this level syncs.
+    options.synchronous(SqliteSynchronous::Extra)
 }
 
 fn connect_options(path: &Path, timeout: Duration) -> SqliteConnectOptions {
@@ -184,6 +186,8 @@ mod tests {
         let mut connection = options.connect().await.unwrap();
         let read = sqlx::query_scalar::<_, bool>("PRAGMA fullfsync").fetch_one(&mut connection);
         assert!(read.await.unwrap());
+        let read = sqlx::query_scalar::<_, i32>("PRAGMA synchronous").fetch_one(&mut connection);
+        assert_eq!(read.await.unwrap(), 3);
     }
 
     #[test]
