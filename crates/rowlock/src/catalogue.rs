@@ -5,12 +5,17 @@ use tenure_store::{Dialect, SqlDatabase, SqlStatement, SqlValue};
 use crate::error::Error;
 use crate::statement_builder::quoted_path;
 
+/// The comment on the columns that a migration adds. The queries `added` contain it, too.
+pub(crate) const ADDED: &str = "added by tenure rowlock";
+
 /// A table as the catalogue describes it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shape {
     /// PostgreSQL's kind of relation, MariaDB's storage engine, SQLite's type of object.
     pub(crate) relation_kind: String,
     pub(crate) columns: Vec<Column>,
+    /// Columns with the comment [`ADDED`].
+    pub(crate) added: Vec<String>,
     /// Columns that are unique by themselves.
     pub(crate) unique: Vec<String>,
     /// Columns that are the first of an index.
@@ -41,6 +46,7 @@ impl Shape {
 struct CatalogueQueries {
     relation_kind: &'static str,
     columns: &'static str,
+    added: &'static str,
     unique: &'static str,
     indexed: &'static str,
     broken: &'static str,
@@ -59,6 +65,8 @@ const POSTGRES: CatalogueQueries = CatalogueQueries {
     columns: "SELECT attname::text, format_type(atttypid, atttypmod), format_type(atttypid, -1), \
               (NOT attnotnull)::text FROM pg_attribute \
               WHERE attrelid = to_regclass($1) AND attnum > 0 AND NOT attisdropped ORDER BY attnum",
+    added: "SELECT attname::text FROM pg_attribute WHERE attrelid = to_regclass($1) \
+            AND col_description(attrelid, attnum) = 'added by tenure rowlock'",
     unique: "SELECT a.attname::text FROM pg_index i \
              JOIN pg_attribute a ON a.attrelid = i.indrelid AND a.attnum = i.indkey[0] \
              WHERE i.indrelid = to_regclass($1) AND i.indisunique AND i.indisvalid \
@@ -86,6 +94,9 @@ const MYSQL: CatalogueQueries = CatalogueQueries {
     columns: "SELECT CAST(column_name AS CHAR), CAST(column_type AS CHAR), '', \
               IF(is_nullable = 'YES', 'true', 'false') FROM information_schema.columns \
               WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? ORDER BY ordinal_position",
+    added: "SELECT CAST(column_name AS CHAR) FROM information_schema.columns \
+            WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? \
+            AND column_comment = 'added by tenure rowlock'",
     unique: "SELECT CAST(MIN(column_name) AS CHAR) FROM information_schema.statistics \
              WHERE table_schema = COALESCE(?, DATABASE()) AND table_name = ? AND non_unique = 0 \
              GROUP BY index_name HAVING COUNT(*) = 1 AND MAX(sub_part) IS NULL \
@@ -113,6 +124,8 @@ const SQLITE: CatalogueQueries = CatalogueQueries {
     relation_kind: "SELECT type FROM sqlite_schema WHERE name = ?1",
     columns: "SELECT name, type, '', CASE \"notnull\" WHEN 0 THEN 'true' ELSE 'false' END \
               FROM pragma_table_info(?1) ORDER BY cid",
+    added: "SELECT c.name FROM pragma_table_info(?1) c, sqlite_schema s WHERE s.name = ?1 \
+            AND instr(s.sql, ' ' || c.name || ' ' || c.type || ' /* added by tenure rowlock */')",
     unique: "SELECT name FROM pragma_table_info(?1) \
              WHERE pk = 1 AND 1 = (SELECT count(*) FROM pragma_table_info(?1) WHERE pk > 0) \
              UNION ALL SELECT (SELECT name FROM pragma_index_info(i.name)) \
@@ -150,6 +163,7 @@ pub(crate) async fn shape(database: &SqlDatabase, table: &str) -> Result<Option<
     Ok(Some(Shape {
         relation_kind,
         columns: columns.into_iter().filter_map(column).collect(),
+        added: query_texts(database, queries.added, table).await?,
         unique: query_texts(database, queries.unique, table).await?,
         indexed: query_texts(database, queries.indexed, table).await?,
         broken: query_texts(database, queries.broken, table).await?,

@@ -3,7 +3,7 @@
 
 use tenure_store::{Dialect, PgCatalogue, SchemaChange};
 
-use crate::catalogue::{Column, Shape};
+use crate::catalogue::{ADDED, Column, Shape};
 use crate::database::Database;
 use crate::error::Error;
 use crate::registry::{self, ENGINES};
@@ -34,12 +34,18 @@ pub struct Migration {
     pub(crate) statements: Vec<String>,
     /// What the statements add that a subscriber of PostgreSQL would need.
     pub(crate) additions: Vec<SchemaChange>,
+    pub(crate) kept: Vec<&'static str>,
 }
 
 impl Migration {
     /// The statements; none if nothing is left to do.
     pub fn statements(&self) -> &[String] {
         &self.statements
+    }
+
+    /// The lock columns that [`Database::undoing`] leaves in the table, because they may belong to another program.
+    pub fn kept_columns(&self) -> &[&str] {
+        &self.kept
     }
 }
 
@@ -60,11 +66,11 @@ impl Database {
         if !has_engines {
             additions.push(SchemaChange::NewTable(ENGINES.into()));
         }
-        Ok(Migration { table: table.to_owned(), statements, additions })
+        Ok(Migration { table: table.to_owned(), statements, additions, kept: Vec::new() })
     }
 
-    /// The statements that remove the lock columns and the feed of changes, and the registry of engines if no
-    /// other table needs it.
+    /// The statements that remove the feed of changes, the lock columns that a migration has marked as its own, and
+    /// the registry of engines if no other table needs it.
     ///
     /// # Errors
     /// [`Error::Unfit`] while a row is held.
@@ -89,7 +95,15 @@ impl Database {
         let bare = table.rsplit('.').next().unwrap_or(table);
         let others = self.lockable_tables().await?.into_iter().any(|other| other != bare);
         let mut migration = self.undoing_changes(table).await?;
-        migration.statements.extend(undo(self.sql.dialect(), table, &shape, !others));
+        let columns =
+            [ATOMIC_KEY, ENGINE_ID].into_iter().filter(|name| shape.column(name).is_some());
+        let (ours, kept): (Vec<_>, _) =
+            columns.partition(|name| shape.added.iter().any(|added| added == name));
+        migration.statements.extend(drop_columns(self.sql.dialect(), table, &ours, &shape));
+        if !others {
+            migration.statements.push(format!("DROP TABLE IF EXISTS {ENGINES}"));
+        }
+        migration.kept = kept;
         Ok(migration)
     }
 
@@ -179,14 +193,11 @@ fn plan(
     if let Some(column) = shape.column(ATOMIC_KEY) {
         check_column(column, "a whole number", holds_atomic_key)?;
     }
-    let add =
-        |column: Column| format!("ADD COLUMN {} {} NULL", column.name, column.kind.to_uppercase());
-    let missing: Vec<_> = missing(shape).into_iter().map(add).collect();
     let mut statements = Vec::new();
     if !has_engines {
         statements.push(registry::create(dialect));
     }
-    statements.extend(add_columns(dialect, table, &missing, shape));
+    statements.extend(add_columns(dialect, table, shape));
     if !shape.indexed.iter().any(|column| column == ENGINE_ID) {
         statements.extend(add_index(dialect, table, shape));
     }
@@ -239,20 +250,34 @@ fn holds_atomic_key(kind: &str) -> bool {
 
 /// Adds columns by changing only the catalogue, wherever the database can. A statement that waits for a
 /// transaction gives up soon, because all later statements queue behind it.
-fn add_columns(dialect: Dialect, table: &str, missing: &[String], shape: &Shape) -> Vec<String> {
+fn add_columns(dialect: Dialect, table: &str, shape: &Shape) -> Vec<String> {
+    let missing = missing(shape);
     if missing.is_empty() {
         return Vec::new();
     }
-    let alter = format!("ALTER TABLE {} ", quoted_path(dialect, table));
+    let path = quoted_path(dialect, table);
+    let alter = format!("ALTER TABLE {path} ");
+    let additions = |end: &str| {
+        let add = |it: &Column| format!("ADD COLUMN {} {} {end}", it.name, it.kind.to_uppercase());
+        Vec::from_iter(missing.iter().map(add))
+    };
     match dialect {
         Dialect::Postgres => {
-            vec!["SET lock_timeout = '2s'".to_owned(), format!("{alter}{}", missing.join(", "))]
+            let add = format!("{alter}{}", additions("NULL").join(", "));
+            let mark = |it: &Column| format!("COMMENT ON COLUMN {path}.{} IS '{ADDED}'", it.name);
+            let statements = ["SET lock_timeout = '2s'".to_owned(), add];
+            statements.into_iter().chain(missing.iter().map(mark)).collect()
         }
-        Dialect::MySql => vec![
-            "SET SESSION lock_wait_timeout = 2".to_owned(),
-            format!("{alter}{}{}", missing.join(", "), lock_clause(shape)),
-        ],
-        Dialect::Sqlite => missing.iter().map(|column| format!("{alter}{column}")).collect(),
+        Dialect::MySql => {
+            let additions = additions(&format!("NULL COMMENT '{ADDED}'")).join(", ");
+            let add = format!("{alter}{additions}{}", lock_clause(shape));
+            vec!["SET SESSION lock_wait_timeout = 2".to_owned(), add]
+        }
+        // SQLite stores the text of a definition with its comments.
+        Dialect::Sqlite => {
+            let additions = additions(&format!("/* {ADDED} */ NULL"));
+            additions.iter().map(|column| format!("{alter}{column}")).collect()
+        }
     }
 }
 
@@ -285,33 +310,27 @@ fn add_index(dialect: Dialect, table: &str, shape: &Shape) -> Vec<String> {
     }
 }
 
-/// Removes what a migration added, in reverse order.
-fn undo(dialect: Dialect, table: &str, shape: &Shape, is_last: bool) -> Vec<String> {
-    let mut statements = Vec::new();
+/// The index goes with `engine_id`.
+fn drop_columns(dialect: Dialect, table: &str, columns: &[&str], shape: &Shape) -> Vec<String> {
+    if columns.is_empty() {
+        return Vec::new();
+    }
     let alter = format!("ALTER TABLE {} ", quoted_path(dialect, table));
-    let ours = [ATOMIC_KEY, ENGINE_ID].into_iter().filter(|name| shape.column(name).is_some());
-    let drops: Vec<_> = ours.map(|name| format!("DROP COLUMN {name}")).collect();
-    if !drops.is_empty() {
-        match dialect {
-            Dialect::Postgres => {
-                statements.push("SET lock_timeout = '2s'".to_owned());
-                statements.push(format!("{alter}{}", drops.join(", ")));
-            }
-            Dialect::MySql => {
-                statements.push("SET SESSION lock_wait_timeout = 2".to_owned());
-                statements.push(format!("{alter}{}{}", drops.join(", "), lock_clause(shape)));
-            }
-            Dialect::Sqlite => {
-                let index = quoted(dialect, &index_name(table));
-                statements.push(format!("DROP INDEX IF EXISTS {index}"));
-                statements.extend(drops.iter().map(|column| format!("{alter}{column}")));
-            }
+    let drops: Vec<_> = columns.iter().map(|name| format!("DROP COLUMN {name}")).collect();
+    match dialect {
+        Dialect::Postgres => {
+            vec!["SET lock_timeout = '2s'".to_owned(), format!("{alter}{}", drops.join(", "))]
+        }
+        Dialect::MySql => vec![
+            "SET SESSION lock_wait_timeout = 2".to_owned(),
+            format!("{alter}{}{}", drops.join(", "), lock_clause(shape)),
+        ],
+        Dialect::Sqlite => {
+            let index = format!("DROP INDEX IF EXISTS {}", quoted(dialect, &index_name(table)));
+            let index = columns.contains(&ENGINE_ID).then_some(index);
+            index.into_iter().chain(drops.iter().map(|column| format!("{alter}{column}"))).collect()
         }
     }
-    if is_last {
-        statements.push(format!("DROP TABLE IF EXISTS {ENGINES}"));
-    }
-    statements
 }
 
 /// An index is in its table's schema, and must be dropped by its qualified name.

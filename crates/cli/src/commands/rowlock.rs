@@ -70,7 +70,7 @@ pub(crate) struct Migrate {
     /// Also record every change of the table for `rowlock changes`: two more tables, and triggers
     #[arg(long)]
     changes: bool,
-    /// Print the statements that undo this; with --changes only the recording of changes
+    /// Print the statements that remove what this added; with --changes only the recording of changes
     #[arg(long)]
     undo: bool,
     /// Run the statements as well
@@ -137,12 +137,20 @@ async fn migrate(database: &Database, args: Migrate, out: &Output) -> Result<(),
         database.apply(&migration, report).await?;
     }
     if out.json {
-        return out.json(&serde_json::json!({ "statements": statements, "applied": apply }));
+        let kept = migration.kept_columns();
+        let json = serde_json::json!({ "statements": statements, "applied": apply, "kept": kept });
+        return out.json(&json);
     }
     for statement in statements {
         out.line(&format!("{};", printed(statement)))?;
     }
     if !out.quiet {
+        for column in migration.kept_columns() {
+            print_message(&format!(
+                "the column {column} stays, because it may belong to another program (if none \
+                 uses it, drop it yourself)"
+            ));
+        }
         print_message(match (statements.is_empty(), apply) {
             (true, _) => "there is nothing to do",
             (false, true) => "done",

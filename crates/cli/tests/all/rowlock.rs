@@ -62,6 +62,17 @@ fn migration_can_be_applied_and_undone() {
     assert_eq!(heat.rowlock(&RESOURCE).stdout, printed.stdout);
 }
 
+#[test]
+fn undoing_names_the_column_that_it_keeps() {
+    let heat = Heat::new();
+    heat.write("ALTER TABLE resource ADD COLUMN engine_id VARCHAR(36)");
+    assert_eq!(heat.rowlock(&[&RESOURCE[..], &["--apply"]].concat()).code, 0);
+    let undone = heat.rowlock(&[&RESOURCE[..], &["--undo", "--apply"]].concat());
+    assert!(undone.stderr.contains("the column engine_id stays"), "{}", undone.stderr);
+    let again = heat.json(&[&RESOURCE[..], &["--undo"]].concat());
+    assert_eq!(again["kept"], serde_json::json!(["engine_id"]));
+}
+
 /// A table of resources, and a change of one of them.
 const RESOURCES: &str = "CREATE TABLE resource (id INTEGER PRIMARY KEY, status VARCHAR(20));
     INSERT INTO resource VALUES (17, 'COMPLETE'), (42, 'COMPLETE');";

@@ -55,7 +55,7 @@ impl Database {
         let existing = self.existing(&feed).await?;
         let is_ours = existing.feed.as_ref().is_some_and(is_feed);
         let statements = if is_ours { undo(self.sql.dialect(), &feed, &existing) } else { vec![] };
-        Ok(Migration { table: table.to_owned(), statements, additions: Vec::new() })
+        Ok(Migration { table: table.to_owned(), statements, additions: vec![], kept: vec![] })
     }
 
     async fn existing(&self, feed: &Feed) -> Result<ExistingObjects, Error> {

@@ -72,6 +72,7 @@ on_every_database! {
     migration::unsuitable_tables_are_refused_with_the_reason,
     migration::tables_and_columns_may_have_any_name,
     migration::existing_heat_columns_are_used,
+    migration::undoing_keeps_the_columns_of_other_programs,
     network_faults::lock_wait_timeout_is_reported_as_not_executed,
     changes::changes_by_any_client_are_reported,
     changes::no_change_is_lost_or_reordered_among_many_transactions,

@@ -78,6 +78,27 @@ pub(crate) async fn existing_heat_columns_are_used(fixture: Fixture) {
     assert_eq!(row.atomic_key(), AtomicKey::new(42));
 }
 
+pub(crate) async fn undoing_keeps_the_columns_of_other_programs(fixture: Fixture) {
+    let database = &fixture.database;
+    for (table, columns, kept) in [
+        ("one", "engine_id VARCHAR(36)", &["engine_id"][..]),
+        ("two", "atomic_key BIGINT", &["atomic_key"]),
+        (
+            "three",
+            "engine_id VARCHAR(36) NULL, atomic_key BIGINT NULL",
+            &["atomic_key", "engine_id"],
+        ),
+    ] {
+        fixture.run(&format!("CREATE TABLE {table} (id INTEGER PRIMARY KEY, {columns})")).await;
+        database.apply(&database.migration(table, "id").await.unwrap(), |_| {}).await.unwrap();
+        let undoing = database.undoing(table, "id").await.unwrap();
+        assert_eq!(undoing.kept_columns(), kept);
+        database.apply(&undoing, |_| {}).await.unwrap();
+        fixture.run(&format!("SELECT {} FROM {table}", kept.join(", "))).await;
+    }
+    assert_eq!(database.lockable_tables().await.unwrap(), ["resource", "three"]);
+}
+
 /// Names that contain quotes of all kinds.
 pub(crate) async fn tables_and_columns_may_have_any_name(fixture: Fixture) {
     let quoted = |name: &str| match fixture.server {
