@@ -23,8 +23,8 @@ from conftest import PROGRAM, SOON, eventually
 from harness.databases import MariaDb, Postgres
 
 import tenure
-from tenure.rowlock import RowLocks
-from tenure.rowlock._sql import Dialect, render
+from tenure.rowlock import RowLocks, _engine
+from tenure.rowlock._sql import Database, Dialect, render
 from tenure.rowlock._sql import _driver as driver_of
 from tenure.rowlock._table import RowTable, RowUpdate
 
@@ -244,6 +244,62 @@ def test_lost_answer_to_the_release_of_a_row_that_others_have_written_leaves_it_
         eventually(lambda: heat.row()[:2] == ("IN_PROGRESS", None))
 
 
+def test_write_whose_answer_was_lost_is_followed_by_a_commit_that_changes_a_row(heat: Heat) -> None:
+    """Only such a commit makes InnoDB sync the earlier one."""
+    lost: list[int] = []
+    commits = iter(lambda: lost.pop() if lost else 0, None)
+    with RowLocks(lambda: FaultyConnection(heat.connect(), commits, lost=1, is_executed=True), ttl="1h") as locks:
+        row = locks.table("resource").lock(42)
+        lost.append(1)
+        row.release()
+        assert heat.read("SELECT beat FROM tenure_engines") == [(1,)]
+
+
+def test_death_that_a_crash_undoes_frees_no_row(heat: Heat, others: RowLocks, monkeypatch: pytest.MonkeyPatch) -> None:
+    heat.change(
+        "INSERT INTO tenure_engines VALUES ('paused', 0, 3600000, 'dead', '', 0, 9999999999)",
+        "UPDATE resource SET engine_id = 'paused'",
+    )
+    read_state = _engine.state
+
+    def read_state_and_crash(database: Database, id: str) -> tuple[str, str]:
+        found = read_state(database, id)
+        heat.change("UPDATE tenure_engines SET state = 'live'")
+        return found
+
+    monkeypatch.setattr(_engine, "state", read_state_and_crash)
+    with pytest.raises(tenure.LockHeldError):
+        others.table("resource").lock(42, take_over=True)
+
+
+# A setting, a query, and what row locks need it to return.
+UNFIT_SESSIONS = {
+    "sqlite3": ("PRAGMA synchronous = OFF", "PRAGMA synchronous", (3,)),
+    "psycopg": (
+        "SET synchronous_commit = off; SET client_min_messages = error; SET quote_all_identifiers = on",
+        "SELECT current_setting('synchronous_commit'), current_setting('client_min_messages'), 'uuid'::regtype::text",
+        ("on", "warning", "uuid"),
+    ),
+    "pymysql": (
+        "SET completion_type = 'RELEASE', sql_safe_updates = 1, sql_select_limit = 1, max_join_size = 1",
+        "SELECT @@completion_type, @@sql_safe_updates",
+        ("NO_CHAIN", 0),
+    ),
+}
+
+
+def test_defaults_of_the_session_do_not_matter(heat: Heat) -> None:
+    setting, query, needed = UNFIT_SESSIONS[heat.driver]
+
+    def connect() -> Any:
+        connection = heat.connect()
+        connection.cursor().execute(setting)
+        return connection
+
+    with RowLocks(connect, retry=0) as locks, locks.table("resource").lock(42, {"status": "MINE"}):
+        assert locks._local().database.read(query) == [needed]
+
+
 @pytest.mark.parametrize("has_autocommit", [False, True])
 def test_connections_that_the_server_has_closed_are_replaced(heat: Heat, has_autocommit: bool) -> None:
     autocommit = {"isolation_level": None} if heat.driver == "sqlite3" else {"autocommit": True}
@@ -448,6 +504,16 @@ def test_connections_of_sqlalchemy_work(heat: Heat) -> None:
         assert row.token == 1
     engine.dispose()
     assert heat.row()[1:] == (None, 2)
+
+
+def test_connection_does_not_return_to_a_pool_with_its_settings(heat: Heat) -> None:
+    kind = f"{SQLALCHEMY[heat.driver]}://"
+    engine = sqlalchemy.create_engine(kind, creator=heat.connect, poolclass=sqlalchemy.QueuePool)
+    returned = []
+    sqlalchemy.event.listen(engine, "checkin", lambda connection, _: returned.append(connection))
+    with RowLocks(functools.partial(engine.raw_connection)) as locks:
+        locks.table("resource").lock(42).release()
+    assert not any(returned)
 
 
 def test_statement_is_that_of_the_crate() -> None:

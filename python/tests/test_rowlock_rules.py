@@ -30,11 +30,10 @@ Program = Callable[..., Script]
 
 
 class Connection(sqlite3.Connection):
-    """Does not wait for the disk, and calls a function after it has updated a resource."""
+    """Calls a function after it has updated a resource."""
 
     def __init__(self, file: str, after_update: Callable[[], object] = int) -> None:
         super().__init__(file)
-        self.execute("PRAGMA synchronous = OFF")
         self._after_update = after_update
         self._statements: list[str] = []
         self.set_trace_callback(self._statements.append)
@@ -129,6 +128,17 @@ def test_pause_during_the_lock_is_overcome(
         assert row.valid_for > 0
         assert row.taken_from is None
         assert heat.row()[1:] == (locks.engine_id, row.token)
+
+
+def test_heartbeat_differs_from_one_that_a_crash_has_undone(heat: Heat, pause: Callable[[], None], rows: Rows) -> None:
+    rows.lock(42).release()
+    beats = set()
+    for _ in range(3):
+        heat.change("UPDATE tenure_engines SET beat = 0")
+        pause()
+        rows.lock(42).release()
+        beats.update(heat.read("SELECT beat FROM tenure_engines"))
+    assert len(beats) > 1
 
 
 def test_with_enters_only_a_valid_row(heat: Heat, pause: Callable[[], None], rows: Rows) -> None:
@@ -302,6 +312,13 @@ def test_durations_have_three_forms(heat: Heat, duration: Any) -> None:
     with RowLocks(heat.connect, ttl=duration, retry=duration) as locks:
         locks.table("resource").lock(42, wait=duration).release()
     assert heat.read("SELECT ttl_ms FROM tenure_engines") == [(5000,)]
+
+
+@pytest.mark.skipif(sys.version_info < (3, 12), reason="sqlite3 has no option `autocommit`")
+def test_connection_that_is_always_in_a_transaction_works(heat: Heat) -> None:
+    with RowLocks(lambda: heat.module.connect(**heat.arguments, autocommit=False), retry=0) as locks:
+        locks.table("resource").lock(42).release()
+    assert heat.row() == ("COMPLETE", None, 2)
 
 
 def test_wrong_arguments_are_named_at_the_call(heat: Heat, rows: Rows) -> None:

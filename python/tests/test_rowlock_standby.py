@@ -22,16 +22,17 @@ def postgres() -> Iterator[Postgres]:
 
 @pytest.fixture(scope="module")
 def heat(postgres: Postgres) -> Heat:
-    """Only transactions that update a resource or an engine wait for the standby."""
+    """Engines come and go, and rows are released, without the standby. The defaults would hide a wait for it."""
     heat = Heat(postgres)
-    body = "BEGIN SET LOCAL synchronous_commit = on; RETURN NEW; END"
-    trigger = "CREATE TRIGGER wait BEFORE UPDATE OF {} FOR EACH ROW EXECUTE FUNCTION wait()"
+    body = "BEGIN SET LOCAL synchronous_commit = local; RETURN NEW; END"
+    trigger = "CREATE TRIGGER skip_wait BEFORE {} EXECUTE FUNCTION skip_wait()"
     heat.change(
         "INSERT INTO resource (id) VALUES (1), (2), (3)",
         "ALTER DATABASE postgres SET synchronous_commit = local",
-        f"CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql AS '{body}'",
-        trigger.format("status ON resource"),
-        trigger.format("beat ON tenure_engines"),
+        "ALTER DATABASE postgres SET client_min_messages = error",
+        f"CREATE FUNCTION skip_wait() RETURNS trigger LANGUAGE plpgsql AS '{body}'",
+        trigger.format("UPDATE ON resource FOR EACH ROW WHEN (NEW.engine_id IS NULL)"),
+        trigger.format("INSERT OR UPDATE OF state ON tenure_engines FOR EACH ROW"),
     )
     with psycopg.connect(heat.url, autocommit=True) as connection:
         connection.execute("ALTER SYSTEM SET synchronous_standby_names = absent")

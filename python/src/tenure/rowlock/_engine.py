@@ -3,6 +3,7 @@
 import contextlib
 import logging
 import os
+import secrets
 import socket
 import sys
 import time
@@ -13,7 +14,7 @@ from tenure._clock import now
 from tenure._sync import Latch
 from tenure.errors import OutcomeUnknownError, UnavailableError
 from tenure.rowlock import _background
-from tenure.rowlock._sql import Connect, Database, Dialect, Part, Value
+from tenure.rowlock._sql import Connect, Database, Part, Value
 from tenure.rowlock._table import columns_of
 
 log = logging.getLogger("tenure")
@@ -21,6 +22,9 @@ log = logging.getLogger("tenure")
 # How long a dead engine stays in the registry, in seconds. Its rows were recovered long before.
 DEAD_KEPT = 30 * 24 * 3600
 NOTE_MAX = 255
+# A heartbeat raises the counter by a random step. Otherwise, if a crash undoes one that others have seen, the next one
+# would look like silence to them.
+BEAT_STEPS = range(10_000_000, 11_000_000)
 # Longest sleep before the clock is read again: timers stand still while the machine sleeps.
 CLOCK_CHECK_INTERVAL = 0.5
 
@@ -28,6 +32,8 @@ CLOCK_CHECK_INTERVAL = 0.5
 Claim = tuple[str, int | str]
 
 _DECLARE_DEAD = "UPDATE tenure_engines SET state = 'dead'"
+# It must change its row, or InnoDB has nothing to sync.
+_BARRIER = "UPDATE tenure_engines SET beat = beat + 1 WHERE id = "
 
 
 @dataclass(frozen=True)
@@ -164,8 +170,8 @@ class Engine:
 
     def _beat(self, database: Database) -> None:
         begun, seconds = now(), Value(int(time.time()), "bigint")
-        beat = "UPDATE tenure_engines SET beat = beat + 1, beat_at = "
-        if database.change_at_least_once(beat, seconds, *_where_live(self.id)) == 1:
+        beat = ("UPDATE tenure_engines SET beat = beat + ", Value(secrets.choice(BEAT_STEPS), "bigint"))
+        if database.change_at_least_once(*beat, ", beat_at = ", seconds, *_where_live(self.id)) == 1:
             self._until = max(self._until, self._alive_until(begun))
         elif not self.end:
             self.end = "expired"
@@ -198,11 +204,15 @@ def state(database: Database, id: str) -> tuple[str, str]:
     return (str(found[0][0]), str(found[0][1])) if found else ("unregistered", "")
 
 
-def await_standbys(database: Database, id: str) -> None:
-    """Commits a write that changes nothing. PostgreSQL shows a commit whose wait for a synchronous standby was
-    interrupted; a later one that is acknowledged proves that the standby has both."""
-    if database.dialect is Dialect.POSTGRES:
-        database.change("UPDATE tenure_engines SET beat = beat WHERE id = ", Value(id, "varchar"))
+def commit_barrier(database: Database, id: str) -> None:
+    """Makes all visible commits durable. InnoDB shows a commit before it is synced, and PostgreSQL shows one whose wait
+    for a synchronous standby was interrupted. Both keep their logs in order, so a later commit covers these."""
+    database.change(_BARRIER, Value(id, "varchar"))
+
+
+def confirm_death(database: Database, id: str) -> bool:
+    """Whether an engine is dead, and no crash can undo that. An engine that came back would rely on its rows again."""
+    return database.change_at_least_once(_BARRIER, Value(id, "varchar"), " AND state = 'dead'") == 1
 
 
 def dead(database: Database) -> set[str]:

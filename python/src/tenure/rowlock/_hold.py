@@ -173,7 +173,7 @@ class Hold:
         return True
 
     def _check_available(self, found: RowState, request: Request) -> None:
-        if found.holder and not (request.take_over and _engine.state(self._database, found.holder)[0] == "dead"):
+        if found.holder and not (request.take_over and self._is_dead(found.holder)):
             raise self._held(found.holder)
         if request.token not in (None, found.key):
             fields = {"revision": found.key}
@@ -182,6 +182,10 @@ class Hold:
                 " read the row again"
             )
             raise ConflictError(text, code="conflict", fields=fields)
+
+    def _is_dead(self, holder: str) -> bool:
+        # The read comes first, so that a waiter does not delay the heartbeats of a live holder.
+        return _engine.state(self._database, holder)[0] == "dead" and _engine.confirm_death(self._database, holder)
 
     def _held(self, holder: str) -> LockHeldError:
         state, note = _engine.state(self._database, holder)
@@ -283,7 +287,7 @@ class Hold:
         """Repeats an update. It matches only if the first one has not happened, and never will."""
         if self._database.change(*self._table.update(update)) == 1:
             return True
-        _engine.await_standbys(self._database, self._engine.id)
+        _engine.commit_barrier(self._database, self._engine.id)
         row = self._state()
         if row is None:
             return False
@@ -324,5 +328,8 @@ class Hold:
             if not is_ours and (late is None or (late.old, late.key) != (row.holder, row.key)):
                 return
             update = RowUpdate(self.id, row.holder, None if is_ours else row.holder, row.key)
+            if is_ours:
+                # After a lost answer, a read could show a release that a crash takes back.
+                self._unsettled = update
             if self._database.change(*self._table.update(update)) == 1:
                 return

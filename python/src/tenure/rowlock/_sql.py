@@ -37,6 +37,27 @@ class Dialect(Enum):
     SQLITE = "SQLite"
 
 
+# What the statements rely on, whatever the defaults of the database are.
+_SESSION = {
+    # No dirty reads, a commit starts no transaction and keeps the connection, and nothing is refused or cut short for
+    # its size. READ COMMITTED would exclude a binary log of statements.
+    Dialect.MYSQL: (
+        "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
+        "SET SESSION completion_type = 'NO_CHAIN', sql_safe_updates = 0, sql_big_selects = 1,"
+        " sql_select_limit = 18446744073709551615, max_sort_length = 4096",
+    ),
+    # A commit waits for the disk and the standbys, and warns if it could not. Names of types come without quotes. None
+    # of these makes another client less safe, if a pooler passes the session on.
+    Dialect.POSTGRES: (
+        "SELECT set_config('synchronous_commit', CASE current_setting('synchronous_commit')"
+        " WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, false),"
+        " set_config('client_min_messages', 'warning', false), set_config('quote_all_identifiers', 'off', false)",
+    ),
+    # A rollback journal commits by its deletion, which only this level syncs. macOS needs a full sync.
+    Dialect.SQLITE: ("PRAGMA synchronous = EXTRA", "PRAGMA fullfsync = ON"),
+}
+
+
 @dataclass(frozen=True)
 class Value:
     """A value in a statement. PostgreSQL converts it to the type `kind`."""
@@ -153,9 +174,11 @@ class Database:
             time.sleep(pause)
 
     def _run(self, act: Callable[[Any], T], lost: type[OutcomeUnknownError | UnavailableError]) -> T:
-        connection = self._take()
+        connection, is_new = self._take()
         driver = _driver(connection)
         try:
+            if is_new:
+                _set_up_session(connection)
             with _notices(connection) as notices:
                 found = act(connection)
                 if not getattr(_inner(connection), "autocommit", False):
@@ -183,11 +206,12 @@ class Database:
                 self.close()
         return found
 
-    def _take(self) -> Any:
+    def _take(self) -> tuple[Any, bool]:
+        """A connection, and whether it is new."""
         if self.is_inherited():
             raise forked()
         try:
-            return self._idle.pop()
+            return self._idle.pop(), False
         except IndexError:
             pass
         try:
@@ -197,19 +221,36 @@ class Database:
                 raise UnavailableError(f"cannot connect to the database: {error}") from error
             raise
         _open[id(connection)] = connection
-        return connection
+        return connection, True
 
 
 def _connect(connect: Connect) -> Any:
     """A new connection. The pool of a SQLAlchemy engine can contain those of a parent process, so it is not used."""
     pool = getattr(getattr(connect, "__self__", None), "pool", None)
-    if getattr(connect, "__name__", "") != "raw_connection" or pool is None:
-        return connect()
+    is_engine = getattr(connect, "__name__", "") == "raw_connection"
     # An empty pool with the same settings and listeners.
-    pooled = pool.recreate().connect()
+    pooled = pool.recreate().connect() if is_engine and pool is not None else connect()
+    if not hasattr(pooled, "detach"):
+        return pooled
+    # It must not return to a pool with the settings of its session.
     connection = pooled.driver_connection
     pooled.detach()
     return connection
+
+
+def _set_up_session(connection: Any) -> None:
+    dialect, cursor = _dialect(connection), connection.cursor()
+    statements: Sequence[str] = _SESSION[dialect]
+    if dialect is Dialect.SQLITE and getattr(connection, "in_transaction", False):
+        # With `autocommit=False` a transaction is always open, and SQLite refuses the settings inside one.
+        statements = ("COMMIT", *statements, "BEGIN")
+    for statement in statements:
+        cursor.execute(statement)
+    if dialect is Dialect.MYSQL:
+        cursor.execute("SHOW VARIABLES LIKE 'wsrep_on'")
+        if any(_values(row)[1] == "ON" for row in cursor.fetchall()):
+            # In a Galera cluster, reads and the conditions of updates wait for the commits of other nodes.
+            cursor.execute("SET SESSION wsrep_sync_wait = 3")
 
 
 def _close(connection: Any) -> None:
