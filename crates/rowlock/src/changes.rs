@@ -45,6 +45,8 @@ pub struct Changes {
     sql: Arc<SqlDatabase>,
     feed: Feed,
     position: Position,
+    /// A state that no crash can take back. Only its rounds are read.
+    durable: FeedState,
 }
 
 /// What [`Changes::next`] returns.
@@ -156,7 +158,8 @@ impl Database {
                 ))
             })?,
         };
-        Ok(Changes { sql: self.sql.clone(), feed, position })
+        feed.confirm(&self.sql, &state).await?;
+        Ok(Changes { sql: self.sql.clone(), feed, position, durable: state })
     }
 }
 
@@ -169,25 +172,29 @@ impl Changes {
     /// Returns the next changes, and waits up to `wait` for them.
     ///
     /// # Errors
-    /// Those of a read. Call again; nothing is skipped.
+    /// Those of a write. Call again; nothing is skipped.
     pub async fn next(&mut self, wait: Duration) -> Result<News, Error> {
         let until = system_time() + wait;
         let mut delay = POLL_DELAY_MIN;
-        let mut state = self.state().await?;
+        self.read_state().await?;
         loop {
             // Collect before reading: a change that this read misses was not committed. Another reader may
             // make a round in between.
-            self.collect(&state).await?;
-            let changes = self.feed.changes_after(&self.sql, &self.position).await?;
+            self.collect().await?;
+            let round = self.durable.round;
+            let changes = self.feed.changes_after(&self.sql, &self.position, round).await?;
             // Read the state after the changes, to notice rounds that were deleted meanwhile.
-            state = self.state().await?;
-            if !state.has_all_changes_after(&self.position) {
-                self.position = state.end();
+            self.read_state().await?;
+            if !self.durable.has_all_changes_after(&self.position) {
+                self.position = self.durable.end();
                 return Ok(News::Resync);
             }
             if let Some((position, _)) = changes.last() {
                 self.position = position.clone();
                 return Ok(News::Changes(changes.into_iter().map(|(_, change)| change).collect()));
+            }
+            if self.durable.round > round {
+                continue;
             }
             let left = until.since(system_time());
             if left.is_zero() {
@@ -198,7 +205,7 @@ impl Changes {
         }
     }
 
-    async fn state(&self) -> Result<FeedState, Error> {
+    async fn read_state(&mut self) -> Result<(), Error> {
         let gone = || {
             Error::Unavailable(
                 "the tables that record the changes were dropped: run `tenure rowlock migrate \
@@ -206,21 +213,30 @@ impl Changes {
                     .into(),
             )
         };
-        self.feed.state(&self.sql).await?.ok_or_else(gone)
+        let state = self.feed.state(&self.sql).await?.ok_or_else(gone)?;
+        if state != self.durable {
+            self.feed.confirm(&self.sql, &state).await?;
+            self.durable = state;
+        }
+        Ok(())
     }
 
-    /// Makes a round of the committed changes that are in none. `state` was read before.
-    async fn collect(&self, state: &FeedState) -> Result<(), Error> {
+    /// Makes a round of the committed changes that are in none.
+    async fn collect(&mut self) -> Result<(), Error> {
         let uncollected = self.feed.uncollected(&self.sql).await?;
         let Some(newest) = uncollected.last() else { return Ok(()) };
-        let [turn, round] = self.feed.next_round(state, &uncollected);
+        let [turn, round] = self.feed.next_round(&self.durable, &uncollected);
         match self.sql.change_both(&turn, &round).await {
-            Ok(true) if (state.round + 1) % ROUNDS_PER_PRUNE == 0 => {
-                // If this fails, the reader that makes the next such round deletes them.
-                let _ = self.prune(newest - CHANGES_KEPT_MAX).await;
+            Ok(true) => {
+                self.durable.round += 1;
+                if self.durable.round % ROUNDS_PER_PRUNE == 0 {
+                    // If this fails, the reader that makes the next such round deletes them.
+                    let _ = self.prune(newest - CHANGES_KEPT_MAX).await;
+                }
             }
             // Another reader may have made the round; if the outcome is unknown, the next read shows it.
-            Ok(_) | Err(StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. }) => {}
+            Ok(false) | Err(StoreError::Unknown(_) | StoreError::Full { is_unknown: true, .. }) => {
+            }
             Err(error) => return Err(error.into()),
         }
         Ok(())

@@ -239,7 +239,7 @@ impl RowOperation {
         if sql.change(&self.table.update(update)).await? == 1 {
             return Ok(true);
         }
-        registry::await_standbys(sql, self.engine.id()).await?;
+        registry::commit_barrier(sql, self.engine.id()).await?;
         let Some(row) = self.read().await? else { return Ok(false) };
         if update.to.is_some() {
             return Ok(row.holder == update.to && row.atomic_key == update.expected_key.next());
@@ -290,6 +290,10 @@ impl RowOperation {
             let (id, expected_key) = (self.id.clone(), row.atomic_key);
             let to = if is_ours { None } else { row.holder.clone() };
             let update = RowUpdate { id, from: row.holder, to, expected_key, values: vec![] };
+            if is_ours {
+                // After a lost response, a read could show a release that a crash takes back.
+                self.unsettled = Some(update.clone());
+            }
             let sql = &self.engine.inner().database.sql;
             if sql.change(&self.table.update(&update)).await? == 1 {
                 return Ok(());

@@ -58,8 +58,8 @@
 //! 4. A dead engine stays dead.
 //! 5. *Not executed* is reported only if it is certain.
 //!
-//! They do not hold if a program writes rows without checking `engine_id`, if the database loses acknowledged commits in a
-//! failover, or if a row is deleted and created again under its old id while a take without a response is on its way.
+//! They do not hold if a program writes rows without checking `engine_id`, if the database loses acknowledged commits,
+//! or if a row is deleted and created again under its old id while a take without a response is on its way.
 
 mod catalogue;
 mod changes;

@@ -128,7 +128,10 @@ impl Database {
                 Err(error) => return Err(error),
             };
             for row in database::held(&self.sql, &table).await? {
-                if !row.holder.as_ref().is_some_and(|holder| dead.contains(holder)) {
+                let Some(holder) = row.holder.as_ref().filter(|it| dead.contains(it)) else {
+                    continue;
+                };
+                if registry::durable_state(&self.sql, holder).await? == EngineState::Live {
                     continue;
                 }
                 let id = table.id_value(row.id.as_str().into())?;

@@ -14,6 +14,10 @@ pub(crate) const ENGINES: &str = "tenure_engines";
 const DEAD_KEPT: Duration = Duration::from_secs(30 * 24 * 3_600);
 /// Length of a note in characters.
 const NOTE_MAX: usize = 255;
+/// A heartbeat raises the counter by a random step. Otherwise, if a crash undoes one that others have seen, the next one
+/// would look like silence to them.
+const BEAT_STEP_MIN: u32 = 10_000_000;
+const BEAT_STEP_SPREAD: u32 = 1_000_000;
 
 /// An engine, as the registry shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,21 +87,25 @@ pub(crate) async fn register(
 
 /// Sends a heartbeat. Returns whether the engine is still alive.
 pub(crate) async fn beat(database: &SqlDatabase, id: &EngineId) -> Result<bool, Error> {
-    let update = "UPDATE tenure_engines SET beat = beat + 1, beat_at = ";
-    let statement =
-        StatementBuilder::new(database.dialect(), update).value(wall_seconds(), "bigint");
+    let random = getrandom::u32().expect("the operating system gives random bytes");
+    let update = "UPDATE tenure_engines SET beat = beat + ";
+    let statement = StatementBuilder::new(database.dialect(), update);
+    let statement = statement.value(BEAT_STEP_MIN + random % BEAT_STEP_SPREAD, "bigint");
+    let statement = statement.text(", beat_at = ").value(wall_seconds(), "bigint");
     Ok(database.change(&where_live(statement, id).done()).await? == 1)
 }
 
-/// Commits a write that changes nothing. PostgreSQL shows a commit whose wait for a synchronous standby was interrupted; a later
-/// one that is acknowledged proves that the standby has both.
-pub(crate) async fn await_standbys(database: &SqlDatabase, id: &EngineId) -> Result<(), Error> {
-    if database.dialect() == Dialect::Postgres {
-        let update = "UPDATE tenure_engines SET beat = beat WHERE id = ";
-        let statement = StatementBuilder::new(database.dialect(), update);
-        database.change(&statement.value(id.as_str(), "varchar").done()).await?;
-    }
+/// Makes all visible commits durable. InnoDB shows a commit before it is synced, and PostgreSQL shows one whose wait for a
+/// synchronous standby was interrupted. Both keep their logs in order, so the response to a later commit covers these.
+pub(crate) async fn commit_barrier(database: &SqlDatabase, id: &EngineId) -> Result<(), Error> {
+    database.change(&barrier(database, id).done()).await?;
     Ok(())
+}
+
+/// It must change its row, or InnoDB has nothing to sync.
+fn barrier(database: &SqlDatabase, id: &EngineId) -> StatementBuilder {
+    let update = "UPDATE tenure_engines SET beat = beat + 1 WHERE id = ";
+    StatementBuilder::new(database.dialect(), update).value(id.as_str(), "varchar")
 }
 
 /// Declares an engine dead if it sent no heartbeat since this one. Returns whether it did.
@@ -135,6 +143,17 @@ pub(crate) async fn state(database: &SqlDatabase, id: &EngineId) -> Result<Engin
         Some("dead") => EngineState::Dead,
         Some(_) => EngineState::Live,
     })
+}
+
+/// Like [`state`], but *dead* only if no crash can undo that. An engine that came back would rely on its rows again.
+pub(crate) async fn durable_state(
+    database: &SqlDatabase,
+    id: &EngineId,
+) -> Result<EngineState, Error> {
+    let state = state(database, id).await?;
+    let confirmation = barrier(database, id).text(" AND state = 'dead'").done();
+    let is_undone = state == EngineState::Dead && database.change(&confirmation).await? == 0;
+    Ok(if is_undone { EngineState::Live } else { state })
 }
 
 /// The heartbeats of all live engines.

@@ -159,7 +159,7 @@ impl Rows {
             let Some(by) = current.holder else {
                 return Ok(Take::No(Refusal::Changed { atomic_key }));
             };
-            let state = registry::state(&self.engine.inner().database.sql, &by).await?;
+            let state = registry::durable_state(&self.engine.inner().database.sql, &by).await?;
             if state != EngineState::Dead {
                 return Ok(Take::No(Refusal::Held { by, state }));
             }

@@ -103,6 +103,19 @@ impl Feed {
         Ok(rows.into_iter().next().and_then(state))
     }
 
+    /// Returns when no crash can take back the rounds of this state. InnoDB shows a commit before it is synced, but syncs in
+    /// order. So this commits two changes that cancel each other, if the rounds are still there.
+    pub(super) async fn confirm(&self, sql: &SqlDatabase, state: &FeedState) -> Result<(), Error> {
+        let update = |set| self.statement("UPDATE ").text(&self.feed).text(set);
+        let raise = update(" SET low = low + 1 WHERE id = ").value(state.id.as_str(), "varchar");
+        let raise = raise.text(" AND round >= ").value(state.round, "bigint").done();
+        let lower = update(" SET low = low - 1").done();
+        if self.dialect != Dialect::MySql || sql.change_both(&raise, &lower).await? {
+            return Ok(());
+        }
+        Err(Error::Unavailable("the database has lost the newest changes; try again".into()))
+    }
+
     /// Numbers of committed changes that are in no round, the oldest first.
     ///
     /// A row is locked from its change until the commit, so its next change has a higher number and is
@@ -134,11 +147,12 @@ impl Feed {
         [turn.done(), round.text(")").done()]
     }
 
-    /// Changes after a position, in order, each with its own position.
+    /// Changes after a position and up to a round, in order, each with its own position.
     pub(super) async fn changes_after(
         &self,
         sql: &SqlDatabase,
         position: &Position,
+        last_round: i64,
     ) -> Result<Vec<(Position, RowChange)>, Error> {
         let statement = self.statement("SELECT ").read("round").text(", ").read("number");
         let statement = statement.text(", row_id, action, old_row, new_row FROM ");
@@ -146,7 +160,8 @@ impl Feed {
         let statement = statement.value(position.round, "bigint").text(" AND (round > ");
         let statement = statement.value(position.round, "bigint").text(" OR number > ");
         let statement = statement.value(position.number, "bigint");
-        let end = format!(") ORDER BY round, number LIMIT {ROUND_CHANGES_MAX}");
+        let statement = statement.text(") AND round <= ").value(last_round, "bigint");
+        let end = format!(" ORDER BY round, number LIMIT {ROUND_CHANGES_MAX}");
         let rows = sql.read(&statement.text(&end).done()).await?;
         Ok(rows.into_iter().filter_map(|row| change(&position.feed, row)).collect())
     }

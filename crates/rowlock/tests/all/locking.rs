@@ -142,7 +142,7 @@ pub(crate) async fn a_paused_engine_changes_nothing_after_a_take_over(fixture: F
 
 /// Whether each engine has sent the heartbeats of two TTLs, and has watched the others for as long.
 async fn have_outlived_their_ttl(fixture: &Fixture) -> bool {
-    fixture.texts("SELECT state FROM tenure_engines WHERE beat < 6").await.is_empty()
+    fixture.texts("SELECT state FROM tenure_engines WHERE beat < 60000000").await.is_empty()
 }
 
 pub(crate) async fn rows_of_live_engines_cannot_be_taken_over(fixture: Fixture) {

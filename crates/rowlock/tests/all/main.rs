@@ -28,6 +28,7 @@ mod migration;
 mod network_faults;
 mod standby;
 mod stress;
+mod unsynced_commits;
 
 use fixture::{Fixture, MARIADB, POSTGRES, SQLITE};
 
