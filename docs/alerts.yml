@@ -81,6 +81,11 @@ groups:
         labels: { severity: warn }
         annotations:
           summary: "{{ $value | humanize }} left on the log's disk"
+      - alert: TenureCompactionRefused
+        expr: tenure_store_compaction_refused == 1
+        labels: { severity: page }
+        annotations:
+          summary: "etcd is half full, nobody compacts it, and Tenure may not: when it is full, all locks are lost"
       - alert: TenureKeyExpires
         expr: tenure_key_expiry_seconds < 14 * 86400
         labels: { severity: warn }

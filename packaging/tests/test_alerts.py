@@ -93,6 +93,13 @@ def test_standbys_over_a_database_are_silent(servers: Servers) -> None:
     assert_firing(servers, record(servers, server.use_lock))
 
 
+def test_database_that_may_not_be_compacted(servers: Servers) -> None:
+    servers.start_one(f"--store=sqlite:{servers.directory}/locks.db")
+    # A real refusal takes five minutes, and a newer etcd than Debian's.
+    samples = {name: value + ("compaction_refused" in name) for name, value in scrape(servers).items()}
+    assert_firing(servers, [samples] * SCRAPES, "TenureCompactionRefused")
+
+
 def test_node_that_is_down_and_then_a_lost_majority(servers: Servers) -> None:
     leader, follower = servers.start_cluster()
     follower.process.kill()

@@ -16,7 +16,7 @@ use tenure_core::{
     SessionId, SessionReceiver, SessionView, Statement, Stats, SubmitError, TableName, TableView,
     TablesView, Token, Usage, WallTime,
 };
-use tenure_store::{Cursor, Store, Topic};
+use tenure_store::{Cursor, Store, StoreError, Topic};
 use tokio::sync::watch;
 
 use crate::context::{publish_error, read_error};
@@ -492,6 +492,17 @@ impl Database {
     /// The status, updated whenever it changes.
     pub fn watch_status(&self) -> watch::Receiver<DatabaseStatus> {
         self.coordinator.context.health.watch()
+    }
+
+    /// See [`Store::compact_history`]. The [metrics](Metrics::is_compaction_refused) show a refusal.
+    pub async fn compact_history(&self) {
+        let context = &self.coordinator.context;
+        match context.store.compact_history().await {
+            Ok(()) => context.metrics.set_compaction_refused(false),
+            Err(StoreError::Refused(_)) => context.metrics.set_compaction_refused(true),
+            // Requests report an outage.
+            Err(_) => {}
+        }
     }
 
     /// The limits that were reached since the last call.

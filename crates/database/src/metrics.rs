@@ -1,6 +1,6 @@
 //! Measurements since the start.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -24,6 +24,7 @@ pub struct Metrics {
     unknown: AtomicU64,
     commands: AtomicU64,
     margin: RollingMinimum,
+    is_compaction_refused: AtomicBool,
 }
 
 impl Metrics {
@@ -69,6 +70,15 @@ impl Metrics {
     /// Commands executed by the writes of locks. Divided by those writes: how many commands shared one.
     pub fn commands(&self) -> u64 {
         self.commands.load(Ordering::Relaxed)
+    }
+
+    /// Whether old versions of rows are about to fill the database, and its user may not drop them.
+    pub fn is_compaction_refused(&self) -> bool {
+        self.is_compaction_refused.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_compaction_refused(&self, is_refused: bool) {
+        self.is_compaction_refused.store(is_refused, Ordering::Relaxed);
     }
 
     /// The shortest time that a session had left when its next keep-alive was written, in the last one to two minutes.

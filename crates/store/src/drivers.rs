@@ -37,7 +37,7 @@ mod sql;
 mod sql_database;
 #[cfg(feature = "sqlite")]
 mod sqlite;
-#[cfg(any(feature = "cassandra", feature = "rethinkdb"))]
+#[cfg(any(feature = "cassandra", feature = "etcd", feature = "rethinkdb"))]
 mod tls_config;
 #[cfg(any(feature = "etcd", feature = "nats", feature = "zookeeper"))]
 #[cfg_attr(

@@ -101,6 +101,10 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.store.check_connections().await
     }
 
+    async fn compact_history(&self) -> Result<(), StoreError> {
+        self.store.compact_history().await
+    }
+
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {
         let request = Request::Get(key);
         self.interceptor.inspect(request);

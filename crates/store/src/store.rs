@@ -63,6 +63,12 @@ pub trait Store: Send + Sync + 'static {
         false
     }
 
+    /// Drops old versions of rows if they are about to fill a database that keeps them. A server calls it every few seconds.
+    /// [`StoreError::Refused`]: that is needed, but not allowed.
+    async fn compact_history(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Reads a key. Never returns [`StoreError::Unknown`].
     async fn get(&self, key: &Key) -> Result<Found, StoreError>;
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use tenure_database::Database;
 use tenure_service::IncidentRecorder;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -19,6 +20,8 @@ use crate::tls::Tls;
 const KEYS_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the limits that the backend has reached are reported.
 const LIMITS_INTERVAL: Duration = Duration::from_secs(1);
+/// How often the database is checked for a history that fills it.
+const COMPACTION_INTERVAL: Duration = Duration::from_secs(10);
 /// How often certificate files are checked for changes.
 const CERTIFICATES_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -40,6 +43,7 @@ pub(super) fn spawn(
     tasks.spawn(sweep(app.clone(), connections.clone()).boxed());
     tasks.spawn(refresh_keys(app.clone()).boxed());
     tasks.spawn(report_limits(app.clone()).boxed());
+    tasks.spawn(compact_history(app.clone()).boxed());
     tasks.spawn(job_monitor::run(app.clone()).boxed());
     tasks.spawn(job_monitor::adopt_earlier_jobs(app.clone()).boxed());
     tasks.spawn(job_monitor::forget_abandoned_jobs(app.clone()).boxed());
@@ -89,6 +93,15 @@ async fn report_limits(app: App) {
         for reached in app.backend.take_reached_limits() {
             app.metrics.limit_reached(reached, None);
         }
+    }
+}
+
+async fn compact_history(app: App) {
+    let Some(database) = app.backend.downcast_ref::<Database>() else { return };
+    let mut ticks = every(COMPACTION_INTERVAL);
+    loop {
+        ticks.tick().await;
+        database.compact_history().await;
     }
 }
 

@@ -3,11 +3,13 @@
 //! Rows are stored below `PATH/r/`, or `tenure/r/` if the URL has no path. See `docs/design/store.md`.
 
 mod batch;
+mod compaction;
 mod error;
 mod health;
 mod list;
 mod members;
 mod protocol;
+mod quota;
 mod watch;
 
 use std::sync::Arc;
@@ -19,12 +21,13 @@ use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use prost::Message;
 
+use self::compaction::Compactor;
 use self::error::EtcdError;
 use self::list::RecentPages;
 use self::members::Members;
 use self::protocol::{
     CREATE, Compare, CompareWith, DeleteRangeRequest, MOD, MemberListRequest, MemberListResponse,
-    Op, PutRequest, PutResponse, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
+    Op, PutRequest, PutResponse, RANGE, RangeRequest, RangeResponse, RequestOp, ResponseHeader,
     TxnRequest, TxnResponse,
 };
 use self::watch::{ClusterPosition, EtcdWatch, WatchEvent};
@@ -44,7 +47,6 @@ const TOPIC_ROWS: u32 = 64;
 /// Members that are necessary to survive the loss of one.
 const FAILOVER_MEMBERS: usize = 3;
 
-const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
 const TXN: &str = "/etcdserverpb.KV/Txn";
 
@@ -74,6 +76,7 @@ struct EtcdInner {
     survives: Survives,
     warnings: Vec<String>,
     recent_pages: Mutex<RecentPages>,
+    compactor: tokio::sync::Mutex<Compactor>,
 }
 
 /// Connects, checks the members, and records the stored format.
@@ -98,6 +101,7 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Etcd, OpenError> {
         survives: Survives::Restart,
         warnings: Vec::new(),
         recent_pages: Mutex::default(),
+        compactor: Compactor::of(url)?.into(),
     };
     let statuses = inner.statuses().await.map_err(failed)?;
     // Before the first write, which a full cluster refuses.
@@ -307,6 +311,14 @@ impl Store for Etcd {
         // A follower passes a write to its leader only once, and responds to pings even if that leader has died. Without
         // followers, a copy would only add work for a slow disk.
         self.0.survives == Survives::Failover
+    }
+
+    async fn compact_history(&self) -> Result<(), StoreError> {
+        let mut compactor = self.0.compactor.lock().await;
+        compactor
+            .run(&self.0.members, &self.0.path("format"))
+            .await
+            .map_err(EtcdError::into_read_error)
     }
 
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {

@@ -9,8 +9,8 @@ use futures::StreamExt;
 use tenure_store::conformance::Fixture;
 use tenure_store::vet::Proxy;
 use tenure_store::{
-    Cursor, Event, Expected, Found, OpenError, Prefix, StoreError, Survives, Topic, WatchError,
-    Written,
+    Cursor, Event, Expected, Found, OpenError, Prefix, Revision, Store, StoreError, Survives,
+    Topic, WatchError, Written,
 };
 use tenure_test_databases::etcd::{Certificates, Etcd};
 use tenure_test_databases::{loopback, proxy};
@@ -372,6 +372,53 @@ async fn a_full_database_is_logged_with_a_remedy() {
     assert!(refused.contains("disarm"), "{refused}");
     let warnings = log_capture::events("store_warning");
     assert!(warnings.len() == 1 && warnings[0].contains("NOSPACE"), "{warnings:?}");
+}
+
+/// Writes 2.4 MB, which is more than half of [`SMALL_QUOTA`].
+async fn fill_history(store: &dyn Store, name: &str) {
+    let mut revision = create(store, name).await;
+    for _ in 0..24 {
+        let big = Some(Bytes::from(vec![7; 100_000]));
+        revision = revision_of(store.write_if(&key(name), big, Expected::Revision(revision)).await);
+    }
+}
+
+/// Lets each store do what a server does, after `minutes` on the clock of this process.
+async fn compact_after(minutes: u64, stores: &[&Arc<dyn Store>]) {
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(minutes * 60)).await;
+    tokio::time::resume();
+    for store in stores {
+        store.compact_history().await.unwrap();
+    }
+}
+
+fn is_readable(etcd: &Etcd, revision: Revision) -> bool {
+    let range = format!("{{\"key\": \"YQ==\", \"revision\": {}}}", revision.order());
+    etcd.members[0].ask("POST", "/v3/kv/range", &range).unwrap().starts_with("HTTP/1.1 200")
+}
+
+/// Without the batches of its backend, a member reports each write in its size at once.
+const SMALL_QUOTA: [&str; 2] = ["--quota-backend-bytes=4194304", "--backend-batch-limit=1"];
+
+#[tokio::test]
+async fn one_server_compacts_the_old_history_of_a_half_full_database() {
+    let etcd = Etcd::start_with(1, &SMALL_QUOTA).unwrap();
+    let (one, other) = (open(&url_of(&etcd)).await, open(&url_of(&etcd)).await);
+    let first = create(&*one, "a").await;
+    create(&*one, "b").await;
+    for minutes in [0, 6] {
+        compact_after(minutes, &[&one, &other]).await;
+    }
+    assert!(is_readable(&etcd, first), "there is room");
+    let young = create(&*one, "c").await;
+    fill_history(&*one, "d").await;
+    compact_after(1, &[&one, &other]).await;
+    assert!(!is_readable(&etcd, first) && is_readable(&etcd, young));
+    compact_after(5, &[&other]).await;
+    assert!(is_readable(&etcd, young), "it leaves that to the first server");
+    compact_after(2, &[&other]).await;
+    assert!(!is_readable(&etcd, young));
 }
 
 #[tokio::test]

@@ -33,6 +33,8 @@ pub(super) fn register(r: &mut Registry, database: &Database) {
             "Shortest time that a session had left at a keep-alive, in the last one to two minutes";
         gauge(r, "heartbeat_margin_seconds", help, margin.as_secs_f64());
     }
+    let help = "1 if etcd is half full, and the server may not compact its history";
+    gauge(r, "store_compaction_refused", help, f64::from(meters.is_compaction_refused()));
     let commands = ConstCounter::new(meters.commands());
     registered(r, "store_commands", "Commands carried out by writes of locks", commands);
 }

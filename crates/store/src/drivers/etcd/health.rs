@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::EtcdInner;
 use super::error::EtcdError;
-use super::protocol::{StatusRequest, StatusResponse};
+use super::protocol::{STATUS, StatusRequest, StatusResponse};
+use super::quota::{MIB, assumed_quota};
 use crate::drivers::version::Version;
 
 /// The oldest version with progress notifications for watches and current reads.
@@ -19,10 +20,6 @@ const LOSE_WRITES: [Range<Version>; 2] =
     [Version(3, 4, 0)..Version(3, 4, 22), Version(3, 5, 0)..Version(3, 5, 6)];
 /// Interval between checks. Without compaction, 2 MB a second fill the default quota in 20 minutes.
 const STATUS_INTERVAL: Duration = Duration::from_secs(600);
-/// The default of `--quota-backend-bytes`, and the largest quota that etcd recommends. Members before 3.6 do not
-/// report their quota.
-const QUOTAS: [i64; 2] = [2 << 30, 8 << 30];
-const MIB: i64 = 1 << 20;
 
 /// Why a cluster with a member of this version cannot be used.
 pub(super) fn unsupported(version: &str) -> Option<String> {
@@ -58,22 +55,21 @@ fn operator_warnings(status: &StatusResponse) -> Vec<String> {
     alarms.chain(space_warning(status)).collect()
 }
 
-/// Warns of a member that is half full, or whose file is close to the quota.
+/// Warns of a member that has filled well beyond the half at which servers compact, or whose file is close to the quota.
 fn space_warning(status: &StatusResponse) -> Option<String> {
     let (size, used) = (status.db_size, status.db_size_in_use);
     let (quota, is_known) = match status.db_size_quota {
-        // A member whose file is larger than one of these quotas must have a higher quota.
-        0 => (QUOTAS.into_iter().find(|quota| size < *quota)?, false),
+        0 => (assumed_quota(size)?, false),
         quota => (quota, true),
     };
-    if used < quota / 2 && size < quota / 10 * 9 {
+    if used < quota / 4 * 3 && size < quota / 10 * 9 {
         return None;
     }
     let unless = if is_known { "" } else { " (unless `--quota-backend-bytes` is set)" };
     Some(format!(
         "the database file has {} MiB, of which {} MiB are in use; at {} MiB{unless} etcd refuses \
-        all writes, and all locks are lost. Start its members with \
-        `--auto-compaction-mode=periodic --auto-compaction-retention=5m`, and defragment them one \
+        all writes, and all locks are lost. Raise that quota, or start its members with \
+        `--auto-compaction-mode=periodic --auto-compaction-retention=5m` and defragment them one \
         after the other",
         size / MIB,
         used / MIB,
@@ -84,7 +80,7 @@ fn space_warning(status: &StatusResponse) -> Option<String> {
 impl EtcdInner {
     /// The status of each member that answers, with its index.
     pub(super) async fn statuses(&self) -> Result<Vec<(usize, StatusResponse)>, EtcdError> {
-        self.members.call_all("/etcdserverpb.Maintenance/Status", StatusRequest {}).await
+        self.members.call_all(STATUS, StatusRequest {}).await
     }
 }
 
@@ -156,12 +152,12 @@ mod tests {
             ..StatusResponse::default()
         };
         for calm in
-            [(0, 0, 0), (1_500, 1_000, 0), (2_100, 2_000, 0), (9_000, 9_000, 0), (50, 49, 100)]
+            [(0, 0, 0), (1_600, 1_500, 0), (2_100, 2_000, 0), (9_000, 9_000, 0), (75, 74, 100)]
         {
             assert_eq!(operator_warnings(&status(calm.0, calm.1, calm.2)), [""; 0], "{calm:?}");
         }
         for full in
-            [(1_100, 1_024, 0), (1_900, 10, 0), (5_000, 4_100, 0), (51, 50, 100), (95, 1, 100)]
+            [(1_600, 1_536, 0), (1_900, 10, 0), (7_000, 6_200, 0), (76, 75, 100), (95, 1, 100)]
         {
             let told = operator_warnings(&status(full.0, full.1, full.2));
             assert!(told.len() == 1 && told[0].contains("auto-compaction"), "{full:?}: {told:?}");

@@ -9,9 +9,9 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::error::EtcdError;
-use super::protocol::{KeyValue, RangeRequest, RangeResponse};
+use super::protocol::{KeyValue, RANGE, RangeRequest, RangeResponse};
 use super::watch::ClusterPosition;
-use super::{EtcdInner, RANGE, require_header, revision};
+use super::{EtcdInner, require_header, revision};
 use crate::{Listed, PAGE_ROWS_MAX, Page, Prefix, Versioned};
 
 /// Lists in progress whose ranges are narrowed.
@@ -60,7 +60,7 @@ impl EtcdInner {
             key.push(0);
         }
         let limit = i64::try_from(page.limit.clamp(1, PAGE_ROWS_MAX)).expect("a page is small");
-        let whole = RangeRequest { key, range_end, limit, keys_only: false };
+        let whole = RangeRequest { key, range_end, limit, ..RangeRequest::default() };
         let found = self.read_range(whole, narrower_ends).await?;
         if let (true, Some(first), Some(last)) = (found.more, found.kvs.first(), found.kvs.last()) {
             self.recent_pages.lock().insert(&first.key, &last.key);

@@ -25,7 +25,7 @@ use crate::drivers::silence::{SILENT, SilenceDetector};
 use crate::drivers::single_flight::SingleFlight;
 use crate::{BadUrl, StoreUrl};
 
-const PORT: u16 = 2379;
+pub(super) const PORT: u16 = 2379;
 /// The HTTP/2 window of a connection. A watch that is not read takes 2 MiB of it, and a full window blocks all responses.
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// Interval between keepalive pings. They are HTTP/2 pings, which etcd allows every 5 s, and are sent only while a

@@ -3,6 +3,9 @@
 
 use prost::{Message, Oneof};
 
+pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
+pub(super) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct ResponseHeader {
     #[prost(uint64, tag = "1")]
@@ -32,6 +35,9 @@ pub(super) struct RangeRequest {
     pub(super) range_end: Vec<u8>,
     #[prost(int64, tag = "3")]
     pub(super) limit: i64,
+    /// 0: the latest one.
+    #[prost(int64, tag = "4")]
+    pub(super) revision: i64,
     #[prost(bool, tag = "8")]
     pub(super) keys_only: bool,
 }
@@ -62,6 +68,16 @@ pub(super) struct DeleteRangeRequest {
     #[prost(bytes = "vec", tag = "1")]
     pub(super) key: Vec<u8>,
 }
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct CompactionRequest {
+    /// The oldest revision that stays readable.
+    #[prost(int64, tag = "1")]
+    pub(super) revision: i64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct CompactionResponse {}
 
 /// [`Compare::target`]: the revision in which the key was created, 0 if it does not exist.
 pub(super) const CREATE: i32 = 1;
