@@ -24,6 +24,11 @@ HOLD = """
         {then}
         sys.stdin.readline()
 """
+AN_HOUR_AGO = {
+    "LD_PRELOAD": "/usr/$LIB/faketime/libfaketimeMT.so.1",
+    "FAKETIME": "-1h",
+    "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+}
 
 
 @pytest.fixture(params=["sqlite:locks.db", "memory:", "file:data"])
@@ -83,6 +88,52 @@ def test_locks_of_a_killed_program_are_free_at_once(run: Callable[..., Script], 
         with locks.lock("a", wait=SOON):
             pass
     eventually(lambda: not is_running(process))
+
+
+def crash_an_hour_ago(run: Callable[..., Script], url: str, decorator: str, ttl: str) -> None:
+    """Kills a holder together with its program `tenure`, whose clock is an hour behind."""
+    code = f"""
+        import sys, tenure
+
+        locks = tenure.Tenure(session_ttl="{ttl}")
+
+        @locks.{decorator}
+        def work():
+            print(locks._client.program.pid, flush=True)
+            sys.stdin.readline()
+
+        work()
+    """
+    holder = run(code, url, **AN_HOUR_AGO)
+    process = int(holder.line())
+    holder.signal(signal.SIGSTOP)
+    os.kill(process, signal.SIGKILL)
+    holder.signal(signal.SIGKILL)
+    eventually(lambda: not is_running(process))
+
+
+@pytest.mark.parametrize("url", ["sqlite:{}/locks.db", "file:{}/data"])
+def test_lock_of_an_old_crash_is_not_skipped(run: Callable[..., Script], tmp_path: Path, url: str) -> None:
+    url = url.format(tmp_path)
+    crash_an_hour_ago(run, url, 'lock("a")', "2s")
+    crash_an_hour_ago(run, url, 'lock("b")', "10m")
+    with tenure.Tenure(url) as locks:
+        assert locks.lock("a").skip_if_held(lambda: "done")() == "done"
+        with pytest.raises(tenure.RequestError, match=r"wait=\d+, or end it with `tenure break`"):
+            locks.lock("b").skip_if_held(lambda: "done")()
+
+
+def test_job_is_not_skipped_after_an_old_crash(run: Callable[..., Script], sqlite: str) -> None:
+    crash_an_hour_ago(run, sqlite, 'once("a", every="1m", ttl="2s")', "2s")
+    with tenure.Tenure(sqlite) as locks:
+        assert locks.once("a", every="1m")(lambda: "done")() == "done"
+
+
+def test_holder_with_a_wrong_clock_keeps_its_lock(run: Callable[..., Script], sqlite: str) -> None:
+    holder = run(HOLD.format(then=""), sqlite, **AN_HOUR_AGO)
+    holder.line()
+    with tenure.Tenure(sqlite) as locks:
+        assert locks.lock("a").try_acquire() is None
 
 
 def test_forked_processes_use_the_same_program(run: Callable[..., Script]) -> None:

@@ -11,8 +11,12 @@ use crate::tools::{self, Tool};
 use crate::{Outcome, once, pins, rust_tests};
 
 /// For the tests of row locks, and as the broker of Celery.
-pub(crate) const TOOLS: &[Tool] =
-    &[Tool::Database("postgres"), Tool::Database("mysql"), Tool::Database("redis")];
+pub(crate) const TOOLS: &[Tool] = &[
+    Tool::Database("postgres"),
+    Tool::Database("mysql"),
+    Tool::Database("redis"),
+    Tool::Library("libfaketime"),
+];
 
 const PROJECT: &str = include_str!("../../python/pyproject.toml");
 /// The first and the last version in the classifiers of `python/pyproject.toml`, as conda-forge installs them.

@@ -24,6 +24,7 @@ use crate::coordinator::Coordinator;
 use crate::error::OpenError;
 use crate::feed::Subscription;
 use crate::injected_bug::InjectedBug;
+use crate::locks::overdue::Overdue;
 use crate::locks::stored::record::LOCKS;
 use crate::locks::worker::outcome::Reply;
 use crate::metrics::Metrics;
@@ -138,6 +139,15 @@ impl Database {
     pub fn lock<'a>(&'a self, name: &'a LockName) -> BoxFuture<'a, Result<LockView, SubmitError>> {
         let flows = self.flows(Flow::READ);
         Box::pin(async move { self.coordinator.locks.lock_view(&flows, name).await })
+    }
+
+    /// After a refusal: the first holder whose TTL is over by the date, or else such a delay.
+    pub fn overdue<'a>(
+        &'a self,
+        name: &'a LockName,
+    ) -> BoxFuture<'a, Result<Option<Overdue>, SubmitError>> {
+        let flows = self.flows(Flow::READ);
+        Box::pin(async move { self.coordinator.locks.overdue(&flows, name).await })
     }
 
     /// Whether each lock is available, or what is in the way. Remaining times are upper bounds.
@@ -522,8 +532,8 @@ impl Database {
     }
 
     /// Rejects new commands and ends the background tasks. Waiters keep their queue positions in the records.
-    /// A server first writes down how much of each TTL has passed, for 2 s at most. A program without a server finishes
-    /// deleting old sessions, for 1 s at most.
+    /// A server first writes down how much of each TTL has passed, for 2 s at most. A program without a server does
+    /// that for overdue sessions, and finishes deleting old ones, for 1 s at most.
     pub async fn stop(&self) {
         self.coordinator.sessions.finish_sweeps().boxed().await;
         self.coordinator.write_last_checkpoints().boxed().await;

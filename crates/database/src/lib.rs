@@ -77,6 +77,7 @@ pub use feed::{Event, Subscription};
 pub use injected_bug::InjectedBug;
 #[cfg(feature = "injected-bugs")]
 pub use inspect::{Inspected, Inspector};
+pub use locks::overdue::Overdue;
 pub use locks::worker::outcome::{Outcome, Reply};
 pub use metrics::Metrics;
 #[cfg(feature = "injected-bugs")]

@@ -2,6 +2,7 @@
 
 pub(crate) mod cache;
 mod comparison;
+pub(crate) mod overdue;
 mod second_search;
 pub(crate) mod several;
 pub(crate) mod stored;

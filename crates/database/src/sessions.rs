@@ -21,6 +21,7 @@ pub(crate) mod entry;
 mod index;
 mod keep_alive;
 mod lost_grants;
+mod overdue;
 pub(crate) mod record;
 mod releases;
 mod sweep;
@@ -258,6 +259,7 @@ impl Sessions {
             lost,
             idle_for: Duration::ZERO,
             closed_on: None,
+            kept_alive_on: None,
         };
         let outcome = self.write_record(flows, id, &record, Expected::Absent).await;
         match outcome {
@@ -293,10 +295,9 @@ impl Sessions {
         let checkpoint = self.known(id).and_then(|entry| {
             let state = entry.state.lock();
             let (revision, record) = state.row.clone().filter(|(_, it)| it.ended.is_none())?;
-            Some((
-                revision,
-                SessionRecord { idle_for: state.idle_for(self.context.now()), ..record },
-            ))
+            let idle_for = state.idle_for(self.context.now());
+            let kept_alive_on = record.kept_alive_on.or(Some(self.context.wall()));
+            Some((revision, SessionRecord { idle_for, kept_alive_on, ..record }))
         });
         let Some((revision, record)) = checkpoint else { return };
         let (key, expected) = (session_key(id), Expected::Revision(revision));

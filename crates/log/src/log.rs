@@ -1,6 +1,7 @@
 //! The public interface of the log backend.
 
 use std::sync::Arc;
+use std::time::Duration;
 use std::{fmt, io};
 
 use futures::future::BoxFuture;
@@ -129,6 +130,13 @@ impl Log {
             Some(reason) => Err(SubmitError::Unavailable(reason)),
             None => Ok(view(&self.node.state_machine.state.read().machine)),
         }
+    }
+
+    /// How long the log was closed, by the date, within this span of logical time before `now`. It knows only the pauses since
+    /// its last snapshot.
+    pub fn paused_within(&self, span: Duration, now: Time) -> Duration {
+        let pauses = self.node.state_machine.pauses.lock();
+        pauses.iter().filter(|(at, _)| now.since(*at) <= span).map(|(_, pause)| *pause).sum()
     }
 
     /// The whole state at one moment. It includes everything that was acknowledged before the call. Clients are served

@@ -20,6 +20,7 @@ pub(crate) struct ServerHost {
     waiters_max: usize,
     sessions_max: usize,
     shares: bool,
+    is_short_lived: bool,
 }
 
 impl ServerHost {
@@ -32,6 +33,7 @@ impl ServerHost {
             waiters_max: settings.waiters_max,
             sessions_max: settings.sessions_max,
             shares: settings.shares,
+            is_short_lived: settings.is_short_lived,
         }
     }
 }
@@ -51,6 +53,10 @@ impl Host for ServerHost {
 
     fn clients_reconnect(&self) -> bool {
         true
+    }
+
+    fn is_short_lived(&self) -> bool {
+        self.is_short_lived
     }
 
     fn is_draining(&self) -> bool {

@@ -9,6 +9,7 @@ use std::any::Any;
 use std::fmt::Debug;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::Timestamp;
@@ -71,6 +72,13 @@ pub trait Backend: Any + Debug + Send + Sync {
 
     /// One lock; an unused one is free.
     fn lock<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, LockView>;
+
+    /// After a refusal: the first holder whose TTL is over by the date, and the time that it has left all the same, because no
+    /// process has counted it. Without a token, it is the lock's delay.
+    fn overdue<'a>(
+        &'a self,
+        name: &'a LockName,
+    ) -> BackendFuture<'a, Option<(Option<Token>, Duration)>>;
 
     /// The recall of the grant with this token. `None` also if the lock cannot be read.
     fn recall_of<'a>(&'a self, name: &'a LockName, token: Token) -> BoxFuture<'a, Option<Recall>> {

@@ -35,6 +35,11 @@ pub trait Host: Send + Sync + 'static {
         false
     }
 
+    /// Whether the process ends with its client, so that nothing may count the TTL of a crashed holder after it.
+    fn is_short_lived(&self) -> bool {
+        false
+    }
+
     /// Whether the server is shutting down.
     fn is_draining(&self) -> bool {
         false
@@ -161,6 +166,10 @@ impl LostWrite<'_> {
 pub(crate) struct InProcess;
 
 impl Host for InProcess {
+    fn is_short_lived(&self) -> bool {
+        true
+    }
+
     fn count(&self, event: CountedEvent<'_>) {
         if let CountedEvent::WriteLost(lost) = event {
             lost.log();

@@ -58,6 +58,7 @@ pub(crate) mod nesting;
 pub(crate) mod open_requests;
 pub(crate) mod open_work;
 mod outbox;
+mod overdue;
 pub(crate) mod pool;
 mod problem;
 pub(crate) mod random;

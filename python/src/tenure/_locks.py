@@ -13,6 +13,7 @@ from tenure._batches import Release
 from tenure._client import NEW_SESSIONS_MAX, Client, new_request_id
 from tenure._clock import now
 from tenure._lease import Cause
+from tenure._overdue import OverdueWatch
 from tenure._pending import Pending, delay_after, tokens_of, unavailable
 from tenure._retry import HELD_MIN, Waiting
 from tenure._runs import Run
@@ -49,13 +50,7 @@ async def acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
     """
     began = now()
     try:
-        if wanted.job:
-            if not await _jobs.start(client, wanted, wanted.job, entry):
-                await _acquire(client, replace(wanted, job=None), entry)
-            if run := entry.ticket.run:
-                run.begin(entry)
-        elif not (wanted.reentrant and _reenter(client, wanted, entry)):
-            await _acquire(client, wanted, entry)
+        await _acquire_or_watch(client, wanted, entry)
     except BaseException as error:
         await _cancel_if_interrupted(entry, error)
         raise
@@ -65,6 +60,29 @@ async def acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
         entry.nest_in(outer)
     if entry.block or wanted.reentrant:
         entry.scope.add(entry)
+
+
+async def _acquire_or_watch(client: Client, wanted: Wanted, entry: Entry) -> None:
+    """Repeats a request without a wait for as long as an overdue holder is in its way."""
+    watch = None
+    while True:
+        try:
+            if wanted.job:
+                if not await _jobs.start(client, wanted, wanted.job, entry):
+                    await _acquire(client, replace(wanted, job=None), entry)
+                if run := entry.ticket.run:
+                    run.begin(entry)
+            elif not (wanted.reentrant and _reenter(client, wanted, entry)):
+                await _acquire(client, wanted, entry)
+            return
+        except LockHeldError as error:
+            raise_if_from_handler(error)
+            if error.fields.get("reason") != "overdue" or (wanted.wait != 0 and not wanted.job):
+                raise
+            watch = watch or OverdueWatch()
+            pause = watch.delay_after(error, now())
+        entry.detach()
+        await client.transport().io.sleep(pause)
 
 
 async def _cancel_if_interrupted(entry: Entry, error: BaseException) -> None:

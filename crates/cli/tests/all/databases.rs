@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::process::Command;
 
+use rustix::process::Signal;
 use tempfile::TempDir;
 use tenure_test_databases::redis::Redis;
 use tenure_test_databases::zookeeper::ZooKeeper;
@@ -11,6 +12,8 @@ use crate::server::{Process, Server, TENURE, clean, eventually, run};
 
 /// Prints its token and holds the lock until its input is closed.
 const HOLD: [&str; 4] = ["--", "sh", "-c", "echo $TENURE_TOKEN; cat >/dev/null"];
+
+const LIBFAKETIME: &str = "/usr/$LIB/faketime/libfaketimeMT.so.1";
 
 /// A SQLite file with locks.
 struct File(TempDir);
@@ -61,6 +64,87 @@ fn clients_on_a_database_exclude_each_other() {
     waiter.close_input();
     assert_eq!(waiter.end().code, 0);
     assert_eq!(run(&mut file.tenure(&["who", "-q", "deploy"])).code, 1, "it is free");
+}
+
+/// The program with a clock that is so many minutes behind.
+fn minutes_ago(minutes: u32, home: &Path, url: &str, arguments: &[&str]) -> Command {
+    let mut command = tenure(home, url, arguments);
+    command.env("LD_PRELOAD", LIBFAKETIME).env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
+    command.env("FAKETIME", format!("-{minutes}m"));
+    command
+}
+
+/// Kills a holder of the lock `job` whose clock is an hour behind.
+fn crash_an_hour_ago(home: &Path, url: &str, ttl: &str) {
+    let hold = [&["lock", "--ttl", ttl, "job"], &HOLD[..]].concat();
+    let mut holder = Process::start(&mut minutes_ago(60, home, url, &hold));
+    holder.line();
+    holder.signal(Signal::KILL);
+    holder.close_input();
+    eventually("it has ended", || holder.has_ended());
+}
+
+const WITHOUT_SERVER: [&str; 2] = ["sqlite:locks.db", "file:data"];
+const TRY_JOB: [&str; 8] = ["lock", "-n", "-E", "0", "job", "--", "echo", "ran"];
+
+#[test]
+fn call_without_a_wait_gets_the_lock_of_an_old_crash() {
+    for url in WITHOUT_SERVER {
+        let home = TempDir::new().unwrap();
+        let home = home.path();
+        crash_an_hour_ago(home, url, "3s");
+        let done = run(&mut tenure(home, url, &TRY_JOB));
+        assert_eq!(done.stdout, "ran\n", "{url}: {}", done.stderr);
+        for (name, ttl) in [("long", "10m"), ("short", "3s")] {
+            assert_eq!(
+                run(&mut minutes_ago(60, home, url, &["acquire", name, "--ttl", ttl])).code,
+                0
+            );
+        }
+        let any = ["--json", "acquire", "-n", "--any", "long", "short", "--ttl", "1m"];
+        let done = run(&mut tenure(home, url, &any));
+        assert_eq!(done.code, 0, "{url}: {}", done.stderr);
+    }
+}
+
+#[test]
+fn old_crash_with_a_long_ttl_is_an_error_although_others_have_written_since() {
+    for url in WITHOUT_SERVER {
+        let home = TempDir::new().unwrap();
+        let at = |minutes, arguments: &[&str]| {
+            run(&mut minutes_ago(minutes, home.path(), url, arguments))
+        };
+        assert_eq!(at(11, &["acquire", "job", "--ttl", "10m"]).code, 0);
+        for minutes in [8, 5, 2] {
+            assert_eq!(at(minutes, &["lock", "--wait", "100ms", "job", "--", "true"]).code, 1);
+            let skipped = at(minutes, &TRY_JOB);
+            assert_eq!((skipped.code, &*skipped.stdout), (0, ""), "{url}: {}", skipped.stderr);
+        }
+        let done = at(0, &TRY_JOB);
+        assert!(done.code == 64 && done.stderr.contains("set --wait to"), "{url}: {}", done.stderr);
+    }
+}
+
+#[test]
+fn short_waits_for_a_crashed_holder_add_up() {
+    for url in WITHOUT_SERVER {
+        let home = TempDir::new().unwrap();
+        crash_an_hour_ago(home.path(), url, "4s");
+        let wait = ["lock", "--wait", "1500ms", "job", "--", "true"];
+        assert!((0..5).any(|_| run(&mut tenure(home.path(), url, &wait)).code == 0), "{url}");
+    }
+}
+
+#[test]
+fn holder_with_a_wrong_clock_keeps_its_lock() {
+    let file = File::new();
+    let hold = [&["lock", "job"], &HOLD[..]].concat();
+    let mut holder = Process::start(&mut minutes_ago(60, file.0.path(), &file.url(), &hold));
+    holder.line();
+    let skipped = run(&mut file.tenure(&TRY_JOB));
+    assert_eq!((skipped.code, &*skipped.stdout), (0, ""), "{}", skipped.stderr);
+    holder.close_input();
+    assert_eq!(holder.end().code, 0);
 }
 
 #[test]
@@ -251,5 +335,5 @@ fn server_over_a_database_prints_its_limits() {
     assert_eq!(server.line(), "locks in memory:");
     let words = std::iter::repeat_with(|| server.line()).find(|line| line.contains("efficiency"));
     assert!(words.is_some());
-    assert!(!home.path().join("tenure-data").exists(), "nothing is kept on this disk");
+    assert!(!home.path().join(".local").exists(), "nothing is kept on this disk");
 }

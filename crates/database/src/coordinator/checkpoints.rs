@@ -18,7 +18,7 @@ const ELAPSED_MIN: Duration = Duration::from_secs(1);
 impl Coordinator {
     /// Begins with the records that would lose the most time.
     pub(crate) async fn write_last_checkpoints(&self) {
-        if self.context.scope == Scope::Own || !self.context.health.status().ready {
+        if !self.context.health.status().ready {
             return;
         }
         let locks = self
@@ -30,7 +30,14 @@ impl Coordinator {
         let mut subjects: Vec<_> =
             locks.chain(sessions).filter_map(|it| Some((self.countdown(&it)?.since, it))).collect();
         let now = self.context.now();
-        subjects.retain(|(since, _)| now.since(*since) >= ELAPSED_MIN);
+        if self.context.scope == Scope::Own {
+            // So waits that are shorter than the TTL of a crashed holder add up. The end of each has written the lock's time.
+            subjects.retain(|(_, subject)| {
+                matches!(subject, TimerSubject::Session(id) if self.sessions.is_overdue(*id, None))
+            });
+        } else {
+            subjects.retain(|(since, _)| now.since(*since) >= ELAPSED_MIN);
+        }
         subjects.sort();
         let writes = stream::iter(subjects)
             .for_each_concurrent(STOP_WRITES_MAX, |(_, subject)| self.write_checkpoint(subject));

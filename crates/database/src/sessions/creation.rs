@@ -46,6 +46,7 @@ impl Sessions {
             lost: vec![],
             idle_for: Duration::ZERO,
             closed_on: None,
+            kept_alive_on: Some(self.context.wall()),
         };
         let started_at = self.context.now();
         match self.write_record(flows, handle.id, &record, Expected::Absent).await {

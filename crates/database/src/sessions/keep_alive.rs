@@ -109,7 +109,8 @@ impl Sessions {
             }
             let raised = u64::from(!self.context.has(InjectedBug::KeepsAliveWithoutRaising));
             let keep_alives = record.keep_alives + raised;
-            let next = record.with_keep_alives(self.context.author(), keep_alives);
+            let next =
+                record.with_keep_alives(self.context.author(), keep_alives, self.context.wall());
             let ttl = next.ttl;
             match self.write_record(flows, id, &next, Expected::Revision(revision)).await {
                 WriteOutcome::Written(revision) => {

@@ -20,6 +20,8 @@ const LOSS_KEEP_ALIVES: u64 = 6;
 const IDLE_FOR: u32 = 1;
 /// The tag of the section with [`SessionRecord::closed_on`].
 const CLOSED_ON: u32 = 2;
+/// The tag of the section with [`SessionRecord::kept_alive_on`].
+const KEPT_ALIVE_ON: u32 = 3;
 
 pub(crate) fn session_key(id: SessionId) -> Key {
     Key::new(&format!("{SESSIONS}{id}")).expect("letters and digits are a key")
@@ -49,6 +51,9 @@ pub(crate) struct SessionRecord {
     /// The date on which its client closed it, if that was in a program without a server.
     #[serde(skip)]
     pub(crate) closed_on: Option<WallTime>,
+    /// The date of the last keep-alive, or a later one. Only a [hint](crate::locks::overdue). Earlier programs write none.
+    #[serde(skip)]
+    pub(crate) kept_alive_on: Option<WallTime>,
 }
 
 impl SessionRecord {
@@ -56,20 +61,23 @@ impl SessionRecord {
         let mut sections = Sections::default();
         sections.put(IDLE_FOR, &self.idle_for);
         sections.put(CLOSED_ON, &self.closed_on);
+        sections.put(KEPT_ALIVE_ON, &self.kept_alive_on);
         if sections.is_empty() { encode(self) } else { encode(&(self, sections)) }
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
         let (record, mut sections) = decode_with_sections(bytes)?;
         let (idle_for, closed_on) = (sections.take(IDLE_FOR)?, sections.take(CLOSED_ON)?);
-        Ok(SessionRecord { idle_for, closed_on, ..record })
+        let kept_alive_on = sections.take(KEPT_ALIVE_ON)?;
+        Ok(SessionRecord { idle_for, closed_on, kept_alive_on, ..record })
     }
 
     /// The record after a keep-alive. Drops losses that were reported often enough.
-    pub(crate) fn with_keep_alives(self, author: Author, keep_alives: u64) -> Self {
+    pub(crate) fn with_keep_alives(self, author: Author, keep_alives: u64, date: WallTime) -> Self {
         let mut lost = self.lost;
         lost.retain(|(then, _)| then + LOSS_KEEP_ALIVES >= keep_alives);
-        SessionRecord { author, keep_alives, lost, idle_for: Duration::ZERO, ..self }
+        let (idle_for, kept_alive_on) = (Duration::ZERO, Some(date));
+        SessionRecord { author, keep_alives, lost, idle_for, kept_alive_on, ..self }
     }
 
     pub(crate) fn has_secret(&self, secret: &SessionSecret) -> bool {

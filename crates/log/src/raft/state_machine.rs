@@ -4,10 +4,13 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
 
 use openraft::{EntryPayload, StoredMembership};
 use parking_lot::{Mutex, RwLock};
-use tenure_core::{Answer, Applied, Command, FormatVersion, Machine, SessionSignals, Time, limits};
+use tenure_core::{
+    Answer, Applied, Batch, Command, FormatVersion, Machine, SessionSignals, Time, WallTime, limits,
+};
 
 use super::replies::{can_be_repeated, reply, withhold_unconfirmed};
 use super::state::AppliedState;
@@ -43,6 +46,8 @@ pub(crate) struct StateMachine {
     deadline_micros: AtomicU64,
     // False while the log is replayed: the observer is called for new changes only.
     live: AtomicBool,
+    /// The logical time of each start in the replayed log, and how long the pause before it was by the date.
+    pub(crate) pauses: Mutex<Vec<(Time, Duration)>>,
     /// Whether the next snapshot is made from memory, however large the state is.
     pub(super) in_place_once: AtomicBool,
     /// Whether a snapshot is being made or stored for openraft.
@@ -74,6 +79,7 @@ impl StateMachine {
             observer,
             files: Mutex::new(Some(Arc::new(files))),
             live: AtomicBool::new(false),
+            pauses: Mutex::default(),
             in_place_once: AtomicBool::new(false),
             is_building_snapshot: AtomicBool::new(false),
             snapshot_lock: Mutex::default(),
@@ -193,6 +199,7 @@ impl StateMachine {
             EntryPayload::Normal(proposal) => proposal,
         };
         let format = state.machine.format();
+        self.note_pause(&state.machine, &proposal.batch);
         let mut applied = state.machine.apply(&proposal.batch);
         // A single node raises the version while it starts.
         if state.machine.format() > format && (self.is_live() || proposal.is_local) {
@@ -209,6 +216,14 @@ impl StateMachine {
         self.signal_absences(&state.machine, &proposal.batch.commands);
         drop(state);
         self.answer(&proposal, applied);
+    }
+
+    fn note_pause(&self, machine: &Machine, next: &Batch) {
+        let is_start = !self.is_live() && matches!(next.commands.last(), Some(Command::NewTerm));
+        // A snapshot has no date.
+        if is_start && machine.wall() != WallTime::default() {
+            self.pauses.lock().push((machine.now(), next.wall.since(machine.wall())));
+        }
     }
 
     // With a log, no other command makes a waiter absent.

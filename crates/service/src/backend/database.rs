@@ -3,6 +3,7 @@
 use std::future::pending;
 use std::ops::{Bound, Range};
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::TryFutureExt;
 use futures::future::{BoxFuture, join_all};
@@ -59,6 +60,13 @@ impl Backend for Database {
 
     fn releases_undelivered_grants(&self) -> bool {
         true
+    }
+
+    fn overdue<'a>(
+        &'a self,
+        name: &'a LockName,
+    ) -> BackendFuture<'a, Option<(Option<Token>, Duration)>> {
+        self.overdue(name)
     }
 
     fn lock<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, LockView> {

@@ -23,6 +23,29 @@ use crate::page;
 use crate::reply::{self, Reply};
 use crate::status::{BackendStatus, Durability};
 
+/// A TTL or delay that keeps a lock unavailable, in logical time.
+struct Countdown {
+    token: Option<Token>,
+    /// The time since its last renewal.
+    passed: Duration,
+    left: Duration,
+}
+
+fn countdowns(machine: &Machine, name: &LockName) -> Vec<Countdown> {
+    let lock = machine.lock(name);
+    let of_holder = |Holder { token, session, held_for, expires_in: left, .. }: &Holder| {
+        let ttl = match session {
+            Some(id) => machine.session(*id).map(|session| session.ttl),
+            None => machine.deliverable_grant(name, *token).map(|granted| granted.ttl),
+        };
+        let passed = ttl.map_or(*held_for, |ttl| ttl.saturating_sub(*left));
+        Countdown { token: Some(*token), passed, left: *left }
+    };
+    let last = lock.history.first().filter(|_| !lock.opens_in.is_zero());
+    let delay = last.map(|it| Countdown { token: None, passed: it.ended_ago, left: lock.opens_in });
+    lock.holders.iter().map(|held| of_holder(&held.holder)).chain(delay).collect()
+}
+
 // Where both have a method of one name, `self.method()` calls that of the type, not that of the trait.
 impl Backend for Log {
     fn submit(&self, command: Command) -> BackendFuture<'_, Reply> {
@@ -50,6 +73,17 @@ impl Backend for Log {
 
     fn lock<'a>(&'a self, name: &'a LockName) -> BackendFuture<'a, LockView> {
         Box::pin(self.read(|machine| machine.lock(name)))
+    }
+
+    fn overdue<'a>(
+        &'a self,
+        name: &'a LockName,
+    ) -> BackendFuture<'a, Option<(Option<Token>, Duration)>> {
+        Box::pin(self.read(|machine| {
+            let is_overdue =
+                |it: &Countdown| self.paused_within(it.passed, machine.now()) >= it.left;
+            countdowns(machine, name).into_iter().find(is_overdue).map(|it| (it.token, it.left))
+        }))
     }
 
     fn recall_of<'a>(&'a self, name: &'a LockName, token: Token) -> BoxFuture<'a, Option<Recall>> {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_api::{AcquireRequest, BadReason, Grant, Mode, Wanted};
+use tenure_api::{AcquireRequest, BadReason, Code, Grant, Mode, Seconds, Wanted};
 use tenure_core::{Acquire, Claim, LeaseRecord, Life, Want, Weight, limits, marks};
 
 use super::fields::{GRANT_TTL_DEFAULT, HOLD_MAX, at_most, delay, life, permits, request_name};
@@ -41,7 +41,10 @@ impl Service {
                 }
                 AcquireOutcome::Refused { refusal, waited } => {
                     self.host.count(CountedEvent::NotGranted(&claim, &refusal));
-                    let error = Error::refusal(*refusal, identity);
+                    let mut error = Error::refusal(*refusal, identity);
+                    if error.code == Code::Held && self.host.is_short_lived() {
+                        Box::pin(self.mark_overdue(&mut error)).await?;
+                    }
                     let error = error.with_request_id(id).with_waited(waited);
                     Err(if is_list { error } else { error.of_one_lock() })
                 }
@@ -62,6 +65,17 @@ impl Service {
             let acquire = command(identity, request, lease)?;
             self.run_acquire(identity, acquire, hold).await
         })
+    }
+
+    /// Tells the client of a refusal if its first lock is [overdue](crate::Backend::overdue). If it stays for `retry_after`, and
+    /// the holder with `token` does not renew, that grant ends.
+    pub(crate) async fn mark_overdue(&self, held: &mut Error) -> Result<(), Error> {
+        let Some(name) = held.blocked_by.iter().flatten().next() else { return Ok(()) };
+        if let Some((token, left)) = self.backend.overdue(name).await? {
+            held.reason = Some("overdue".to_owned());
+            (held.token, held.retry_after) = (token, Some(Seconds(left)));
+        }
+        Ok(())
     }
 }
 

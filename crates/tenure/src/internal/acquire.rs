@@ -31,6 +31,7 @@ use super::calls::HandOver;
 use super::cleanup::{AbandonedRequest, GiveUpAt, PendingRequests};
 use super::lease::{SessionState, Validity};
 use super::open_requests::{ReentrantKey, RequestNumber};
+use super::overdue::OverdueWatch;
 use super::retry::Backoff;
 use super::retry::waiting::RetryState;
 use super::{Client, Denied, Failure, random};
@@ -124,6 +125,20 @@ pub(crate) fn acquire(
     acquire_with(client.now(), client, body, lifetime, wait, None)
 }
 
+/// Like [`acquire`] without a wait, for a step of a larger call: it also returns [`Denied::Overdue`] at once.
+pub(super) fn acquire_at_once(
+    client: Arc<Client>,
+    body: AcquireRequest,
+    lifetime: Lifetime,
+) -> BoxFuture<'static, Result<Granted, Failure>> {
+    let (began, wait) = (client.now(), NO_WAIT);
+    let (position, held, has_member, overdue) = (None, None, None, None);
+    Box::pin(
+        Acquisition { client, body, lifetime, began, wait, position, held, has_member, overdue }
+            .run(),
+    )
+}
+
 /// Like [`acquire`], for a wait that `began` earlier. For `has_member`, see [`AbandonedRequest::has_member`].
 pub(super) fn acquire_with(
     began: Moment,
@@ -139,8 +154,10 @@ pub(super) fn acquire_with(
     // Outside of the future, so that the order is that of the calls.
     let first = lock_names(&body).next().filter(|_| waits_in_session);
     let position = first.map(|name| Position::last(client.clone(), name.clone()));
+    let (held, overdue) = (None, (wait == NO_WAIT).then(OverdueWatch::default));
     Box::pin(
-        Acquisition { client, body, lifetime, began, wait, position, held: None, has_member }.run(),
+        Acquisition { client, body, lifetime, began, wait, position, held, has_member, overdue }
+            .run(),
     )
 }
 
@@ -157,6 +174,7 @@ struct Acquisition {
     /// Why it had to wait, when the server last said so.
     held: Option<Held>,
     has_member: Option<Arc<AtomicBool>>,
+    overdue: Option<OverdueWatch>,
 }
 
 impl Acquisition {
@@ -167,6 +185,14 @@ impl Acquisition {
                 Ok(granted) => return Ok(granted),
                 Err(failure) => failure,
             };
+            if let (Some(Denied::Overdue(held, token)), Some(watch)) =
+                (failure.denial(), &mut self.overdue)
+            {
+                watch.pause(&self.client, held, *token).await?;
+                // Each request has the whole time to reach the backend.
+                self.began = self.client.now();
+                continue;
+            }
             let has_time = self.wait_left().is_none_or(|left| left >= WAIT_LEFT_MIN);
             match failure.denial() {
                 _ if is_under_unknown(&failure) && self.body.under.is_some() => {
@@ -186,7 +212,9 @@ impl Acquisition {
                     let delay = backoff.next(Duration::ZERO, self.client.runtime.random());
                     self.client.runtime.sleep(delay.min(WAIT_LEFT_MIN)).await;
                 }
-                Some(Denied::Held(held) | Denied::TimedOut(held)) if self.held.is_some() => {
+                Some(Denied::Held(held) | Denied::Overdue(held, _) | Denied::TimedOut(held))
+                    if self.held.is_some() =>
+                {
                     return Err(self.timed_out(held.clone()));
                 }
                 _ => return Err(failure),

@@ -55,6 +55,8 @@ pub(crate) enum Obstacle {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Denied {
     Held(Held),
+    /// Like `Held`, but the holder with this token, or else a delay, is [overdue](super::overdue).
+    Overdue(Held, Option<Token>),
     TimedOut(Held),
     /// The request is still queued: send it again with the same id.
     Waiting(Held),
@@ -243,7 +245,9 @@ impl Failure {
 impl From<Failure> for AcquireError {
     fn from(failure: Failure) -> Self {
         match failure.denial().cloned() {
-            Some(Denied::Held(held) | Denied::TimedOut(held)) => AcquireError::TimedOut(held),
+            Some(Denied::Held(held) | Denied::Overdue(held, _) | Denied::TimedOut(held)) => {
+                AcquireError::TimedOut(held)
+            }
             Some(Denied::Deadlock(cycle)) => AcquireError::Deadlock(cycle),
             Some(Denied::AlreadyHeld(token)) => AcquireError::AlreadyHeld { token },
             Some(Denied::CapacityMismatch(has)) => AcquireError::CapacityMismatch { has },
@@ -278,7 +282,7 @@ fn into_error(denied: Denied) -> Error {
     let refused = |code, detail: String| Error::Refused(Refusal::new(code, detail));
     match denied {
         Denied::SessionEnded(end) | Denied::QueuePositionLost(end) => Error::SessionEnded(end),
-        Denied::Held(held) => refused(Code::Held, held.to_string()),
+        Denied::Held(held) | Denied::Overdue(held, _) => refused(Code::Held, held.to_string()),
         Denied::TimedOut(held) => refused(Code::TimedOut, held.to_string()),
         Denied::Waiting(_) => refused(
             Code::Waiting,

@@ -12,11 +12,11 @@ use std::time::Duration;
 use tenure_api::{AcquireRequest, Seconds};
 use tenure_runtime::Moment;
 
-use super::acquire::{Granted, Lifetime, NO_WAIT, acquire, acquire_with, take_over_with};
+use super::acquire::{Granted, Lifetime, NO_WAIT, acquire_at_once, acquire_with, take_over_with};
 use super::{Client, Denied, Failure};
 use crate::error::SessionEnd;
 
-/// Like [`acquire`], with the TTL of `body`.
+/// Like [`acquire`](super::acquire::acquire), with the TTL of `body`.
 pub(crate) async fn acquire_for_ttl(
     client: Arc<Client>,
     body: AcquireRequest,
@@ -31,7 +31,7 @@ pub(crate) async fn acquire_for_ttl(
             return send(body, Lifetime::Raw(ttl)).await;
         }
         // Free locks need no session and no second token.
-        let attempt = acquire(client.clone(), body.clone(), Lifetime::Raw(ttl), NO_WAIT);
+        let attempt = acquire_at_once(client.clone(), body.clone(), Lifetime::Raw(ttl));
         if let Some(granted) = try_before_waiting(&client, attempt, began, wait).await? {
             return Ok(granted);
         }
@@ -59,7 +59,11 @@ pub(super) async fn try_before_waiting(
 ) -> Result<Option<Granted>, Failure> {
     match client.until(client.deadline(began, wait), attempt).await {
         Some(Err(Failure::Abandoned { .. })) | None => Ok(None),
-        Some(Err(failure)) if matches!(failure.denial(), Some(Denied::Held(_))) => Ok(None),
+        Some(Err(failure))
+            if matches!(failure.denial(), Some(Denied::Held(_) | Denied::Overdue(..))) =>
+        {
+            Ok(None)
+        }
         Some(Err(failure)) if failure.is_worth_waiting(wait) => Ok(None),
         Some(settled) => settled.map(Some),
     }

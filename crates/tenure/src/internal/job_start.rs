@@ -14,6 +14,7 @@ use super::calls::{PlanJob, StartJob};
 use super::cleanup::PendingRequests;
 use super::cleanup::run::{Report, RunId, RunSession};
 use super::lease::Validity;
+use super::overdue::OverdueWatch;
 use super::retry::Backoff;
 use super::retry::rule::RetryRule;
 use super::retry::waiting::RetryState;
@@ -59,7 +60,7 @@ type Started = Result<(Granted, RunSession), Failure>;
 
 impl Start {
     pub(crate) async fn run(mut self) -> Started {
-        let mut backoff = Backoff::default();
+        let (mut backoff, mut watch) = (Backoff::default(), OverdueWatch::default());
         loop {
             let started = match self.start_job().await {
                 Err(failure) if lacks_jobs(&failure) => self.acquire_with_delay().await,
@@ -70,6 +71,9 @@ impl Start {
                     if backoff.failures() < NEW_IDS_MAX =>
                 {
                     self.client.back_off(&mut backoff, Duration::ZERO).await;
+                }
+                Some(Denied::Overdue(held, token)) => {
+                    watch.pause(&self.client, held, *token).await?
                 }
                 _ => return started,
             }

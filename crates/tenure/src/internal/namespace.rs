@@ -15,6 +15,10 @@ impl Namespace {
         Namespace(prefix)
     }
 
+    pub(crate) fn as_str(&self) -> &str {
+        self.0.as_str()
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.0.as_str().is_empty()
     }
@@ -86,7 +90,10 @@ impl Namespace {
     pub(crate) fn shorten_failure(&self, failure: &mut Failure) {
         let Failure::Denied(denied) = failure else { return };
         match &mut **denied {
-            Denied::Held(held) | Denied::TimedOut(held) | Denied::Waiting(held) => {
+            Denied::Held(held)
+            | Denied::Overdue(held, _)
+            | Denied::TimedOut(held)
+            | Denied::Waiting(held) => {
                 held.blocked_by.iter_mut().for_each(|name| *name = self.short(name.clone()));
             }
             Denied::Deadlock(cycle) => {

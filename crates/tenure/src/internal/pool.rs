@@ -17,8 +17,9 @@ use tenure_api::{AcquireRequest, Code, FindRequest, Mode, Wanted};
 use tenure_core::{LockName, PoolRequest, RequestId, lease_key};
 use tenure_runtime::Moment;
 
-use super::acquire::{Granted, Lifetime, NO_WAIT, acquire, acquire_with};
+use super::acquire::{Granted, Lifetime, NO_WAIT, acquire, acquire_at_once, acquire_with};
 use super::calls::{Find, GetInfo};
+use super::overdue::{OverdueWatch, WATCH_MAX};
 use super::retry::Backoff;
 use super::retry::rule::RetryRule;
 use super::{Client, Denied, Failure, interim};
@@ -94,12 +95,24 @@ impl PoolCall {
     }
 
     async fn run_without_waiting(self) -> Result<Granted, Failure> {
-        let mut backoff = Backoff::default();
+        let (mut backoff, mut watch) = (Backoff::default(), OverdueWatch::default());
         loop {
-            let mut refusals = match self.try_members().await? {
+            let failures = match self.try_members().await? {
                 Ok(granted) => return Ok(granted),
-                Err(refusals) => refusals,
+                Err(failures) => failures,
             };
+            let overdue = failures.iter().filter_map(|failure| match failure.denial() {
+                Some(Denied::Overdue(held, token)) => Some((held, *token)),
+                _ => None,
+            });
+            if let Some((held, token)) =
+                overdue.min_by_key(|(held, _)| held.retry_after > WATCH_MAX)
+            {
+                watch.pause(&self.client, held, token).await?;
+                continue;
+            }
+            let mut refusals =
+                failures.into_iter().map(into_held).collect::<Result<Vec<_>, _>>()?;
             if !has_surplus(&refusals) || backoff.failures() >= SURPLUS_RETRIES_MAX {
                 let held = Held { blocked_by: self.members, ..refusals.swap_remove(0) };
                 return Err(Denied::Held(held).into());
@@ -109,16 +122,19 @@ impl PoolCall {
     }
 
     /// Takes the first free member, or returns why each is not free. Stops early at the end of a wait.
-    async fn try_members(&self) -> Result<Result<Granted, Vec<Held>>, Failure> {
+    async fn try_members(&self) -> Result<Result<Granted, Vec<Failure>>, Failure> {
         self.check_key().await?;
         let is_over =
             |wait: Duration| !wait.is_zero() && self.client.now().since(self.began) > wait;
         let mut refusals = Vec::new();
         for name in &self.members {
             let body = AcquireRequest { name: Some(name.clone()), ..self.body.clone() };
-            match acquire(self.client.clone(), body, self.lifetime.clone(), NO_WAIT).await {
+            match acquire_at_once(self.client.clone(), body, self.lifetime.clone()).await {
                 Ok(granted) => return Ok(Ok(granted)),
-                Err(failure) => refusals.push(into_held(failure)?),
+                Err(failure) => {
+                    into_held(failure.clone())?;
+                    refusals.push(failure);
+                }
             }
             if self.wait.is_some_and(is_over) {
                 break;
@@ -264,7 +280,9 @@ fn members_of(body: &AcquireRequest) -> Result<Vec<LockName>, Refusal> {
 
 fn into_held(failure: Failure) -> Result<Held, Failure> {
     match failure.denial() {
-        Some(Denied::Held(held) | Denied::TimedOut(held)) => Ok(held.clone()),
+        Some(Denied::Held(held) | Denied::Overdue(held, _) | Denied::TimedOut(held)) => {
+            Ok(held.clone())
+        }
         _ => Err(failure),
     }
 }

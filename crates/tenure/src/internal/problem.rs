@@ -49,6 +49,9 @@ fn denied(problem: &Problem) -> Option<Denied> {
     Some(match problem.code {
         // After a wait for a resource the problem has its owner, too.
         Code::Owned | Code::TimedOut if problem.owner.is_some() => Denied::Owned(busy(problem)?),
+        Code::Held if problem.reason.as_deref() == Some("overdue") => {
+            Denied::Overdue(held(problem), problem.token)
+        }
         Code::Held => Denied::Held(held(problem)),
         Code::TimedOut => Denied::TimedOut(held(problem)),
         Code::WrongState => Denied::WrongState(problem.resource_status?),

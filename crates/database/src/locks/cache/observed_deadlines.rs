@@ -53,6 +53,11 @@ impl ObservedDeadlines {
         self.0.retain(|(deadline, _)| !matches!(deadline, Deadline::Grant(_)));
     }
 
+    /// When a deadline expires by this process's clock.
+    pub(crate) fn until(&self, deadline: Deadline) -> Option<Moment> {
+        self.0.iter().find(|(it, _)| *it == deadline).map(|(_, observed)| observed.until)
+    }
+
     /// The expired deadlines.
     pub(crate) fn due(&self, now: Moment) -> impl Iterator<Item = Deadline> + '_ {
         self.0

@@ -31,7 +31,7 @@ pub(crate) struct RecordSnapshot {
     pub(crate) now: Time,
     /// When the record was seen. Its logical time was `now` at this moment or earlier.
     pub(crate) seen_at: Moment,
-    /// How old the record was, by date. Only shown to people, because dates may be wrong.
+    /// How old the record was, by date. No deadline depends on it, because dates may be wrong.
     pub(crate) age: Duration,
     /// When the read began. Everything that was acknowledged before is included.
     pub(crate) read_at: Moment,

@@ -48,7 +48,9 @@ impl Locks {
         let (author, mut content) = (self.context.author(), decision.content.clone());
         let layout = self.write_pages(flows, &entry.name, snapshot, &mut content).await;
         let record = self.new_record(snapshot, &mut content, layout, author);
-        let record = LockRecord { now: decision.now, changes: decision.changes.clone(), ..record };
+        let changes = decision.changes.clone();
+        let mut record = LockRecord { now: decision.now, changes, ..record };
+        record.keep_end_dates(&content.state, snapshot);
         let value = record.encode();
         let is_full = value.len() > self.context.value_bytes_max
             || content.state.tickets().len() > TICKETS_MAX;

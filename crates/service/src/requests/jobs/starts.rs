@@ -60,6 +60,9 @@ impl Service {
                 Some(continuation) => call.continue_wait(continuation, hold).await?,
                 None => call.begin().await?,
             };
+            if self.host.is_short_lived() && response.retry_after.is_none() {
+                call.refuse_if_overdue(&response).await?;
+            }
             if hold.is_zero() {
                 add_pause(&mut response);
             }
@@ -98,6 +101,19 @@ impl StartCall<'_> {
             add_pause(&mut response);
         }
         Ok(response)
+    }
+
+    /// A start that is skipped because of a run that has crashed long ago gets the error of an acquire, so that its client
+    /// stays until that run has ended.
+    async fn refuse_if_overdue(&self, response: &JobStart) -> Result<(), Error> {
+        if response.holders.is_empty() || self.request.continuation.is_some() {
+            return Ok(());
+        }
+        let mut held = Error::new(tenure_api::Code::Held);
+        (held.detail, held.holders) = (response.message.clone(), Some(response.holders.clone()));
+        held.blocked_by = Some(vec![self.name.clone()]);
+        self.service.mark_overdue(&mut held).await?;
+        if held.reason.is_some() { Err(held) } else { Ok(()) }
     }
 
     async fn continue_wait(

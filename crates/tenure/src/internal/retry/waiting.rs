@@ -141,6 +141,7 @@ impl RetryState {
             // still be on its way and find the lock free.
             Some(
                 Denied::Held(_)
+                | Denied::Overdue(..)
                 | Denied::Deadlock(_)
                 | Denied::AlreadyHeld(_)
                 | Denied::CapacityMismatch(_),
