@@ -1,9 +1,10 @@
-//! Incidents: breaks, losses, failed runs, requests that gave up, and long waits. They are stored in this form, so a new
-//! field needs a default.
+//! Incidents: breaks, losses, failed and missed runs, requests that gave up, and long waits. They are stored in this
+//! form, so a new field needs a default.
 
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
+use tenure_core::job::Run;
 use tenure_core::{
     Action, KeyName, LockChange, LockName, Note, Owner, Prefix, Reason, RowKey, RunEnd, Token,
 };
@@ -67,7 +68,7 @@ pub struct Incidents {
     pub incomplete: bool,
 }
 
-/// A grant or a wait that ended badly.
+/// A grant or a wait that ended badly, or a gap between the runs of a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct Incident {
@@ -111,6 +112,9 @@ pub struct Incident {
     /// Present if the grant was a run of a job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<IncidentRun>,
+    /// With `job_missed`: the number of periods without a run. Estimated above 100.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed: Option<u64>,
     /// Whether `runs_per_job` has left out earlier runs of this job. Absent if false.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more_runs: bool,
@@ -139,6 +143,31 @@ impl Incident {
             limit_reached: false,
             count: 1,
             run: IncidentRun::of(change),
+            missed: None,
+            more_runs: false,
+        })
+    }
+
+    /// The incident of `missed` periods before a run of the job `name`. `None`: the run has no gap before it.
+    pub fn of_missed_runs(name: LockName, owner: Owner, next: &Run, missed: u64) -> Option<Self> {
+        let due_since = next.due_since.filter(|_| missed > 0)?;
+        Some(Incident {
+            at: Timestamp(next.started_at),
+            kind: IncidentKind::JobMissed,
+            name,
+            ended: ActionName::Granted,
+            duration: Seconds(next.started_at.since(due_since)),
+            token: Some(next.token),
+            owner,
+            note: None,
+            by: None,
+            reason: None,
+            root: None,
+            blocked: None,
+            limit_reached: false,
+            count: 1,
+            run: None,
+            missed: Some(missed),
             more_runs: false,
         })
     }
@@ -227,6 +256,9 @@ names! {
         LongWait = "long_wait",
         /// A client ended its run without success. A run can also be `broken` or `lost`.
         JobFailed = "job_failed" as 5,
+        /// Periods of a job have ended without a run. Time, token and owner are those of the next run, and `duration` is
+        /// how long the job had been due.
+        JobMissed = "job_missed" as 6,
         _ as 4,
     }
 }

@@ -21,7 +21,7 @@ pub struct PlanJobRequest {
     /// In place of `every`: a cron expression of five fields, or six with seconds first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// The zone of `schedule`, such as `Europe/Berlin`; UTC if absent.
+    /// The zone of `schedule`, such as `Europe/Berlin`. If absent: that of the job, or else UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
 }
@@ -41,6 +41,13 @@ pub struct JobPlan {
     /// `hold`, `wait`, `overdue_after`, `utc_offsets` and `scheduler`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Seconds>,
+    /// The zone that applies to a `schedule`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time_zone: Option<String>,
+    /// Whether neither the request nor the job has a zone for the `schedule`. The client then sends that of its machine
+    /// as the `time_zone` of its starts. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub needs_time_zone: bool,
 }
 
 /// `POST /v1/schedules/{name}/wait`.
@@ -54,7 +61,7 @@ pub struct WaitForJobRequest {
     /// In place of `schedule`: the time from the beginning of one scheduled run to the next.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub every: Option<Seconds>,
-    /// The zone of `schedule`. If absent: that of the job if it has this expression, or else `host_time_zone`, or else UTC.
+    /// The zone of `schedule`. If absent: that of the job, or else `host_time_zone`, or else UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// The zone of the machine.
@@ -119,7 +126,7 @@ pub struct StartJobRequest {
     /// In place of `every`: a cron expression of five fields, or six with seconds first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// The zone of `schedule`, such as `Europe/Berlin`; UTC if absent.
+    /// The zone of `schedule`, such as `Europe/Berlin`. If absent: that of the job, or else UTC.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// The machine. The first 64 bytes are stored.
@@ -316,7 +323,7 @@ pub struct JobView {
     /// In place of `every`: a cron expression of five fields, or six with seconds first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// The zone of `schedule`, such as `Europe/Berlin`; UTC if absent.
+    /// The zone of `schedule`, such as `Europe/Berlin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// The last 16 runs, newest first.
@@ -396,7 +403,7 @@ pub struct JobConflict {
     /// In place of `every`: a cron expression of five fields, or six with seconds first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<String>,
-    /// The zone of `schedule`, such as `Europe/Berlin`; UTC if absent.
+    /// The zone of `schedule`, such as `Europe/Berlin`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time_zone: Option<String>,
     /// The machine.

@@ -110,7 +110,8 @@ impl Service {
 
 fn checked_prefixes(identity: &Identity, query: &IncidentsQuery) -> Result<Vec<String>, Error> {
     if query.kind == Some(IncidentKind::Other) {
-        let detail = "`kind` must be `broken`, `lost`, `job_failed`, `gave_up` or `long_wait`";
+        let detail =
+            "`kind` must be `broken`, `lost`, `job_failed`, `job_missed`, `gave_up` or `long_wait`";
         return Err(Error::field("kind", BadReason::Syntax, detail));
     }
     if query.runs_per_job == Some(0) {

@@ -5,10 +5,12 @@ use std::fmt;
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::Mutex;
+use tenure_api::Incident;
 use tenure_core::{
     Answer, Command, FormatVersion, KeyName, Lease, Refusal, RowKey, RowView, WallTime,
 };
 use tenure_runtime::Runtime;
+use tokio::sync::broadcast;
 
 use crate::backend::Backend;
 use crate::error::Error;
@@ -18,6 +20,9 @@ use crate::jobs::signals::JobSignals;
 use crate::reply::Reply;
 use crate::runtime::ServiceRuntime;
 use crate::shares::Shares;
+
+/// Incidents of missed runs that wait for the recorder.
+const MISSED_RUNS_MAX: usize = 64;
 
 /// Carries out requests on a backend; a cheap handle. Each method takes a request as it is on the wire and the caller's
 /// identity. Whether the key has the role for the request is checked by the caller, before it reads the request.
@@ -30,6 +35,8 @@ pub struct Service {
     pub(crate) job_signals: Arc<JobSignals>,
     /// Incidents for which the tables had no room. They are listed and deleted like the stored ones.
     pub(crate) unstored_incidents: Arc<Mutex<BTreeMap<RowKey, RowView>>>,
+    /// Incidents that no change shows, on their way from a start to the recorder.
+    pub(crate) missed_runs: broadcast::Sender<Incident>,
     /// The random bytes that all Redis leases of this service have in common.
     pub(crate) lease_tag: Arc<OnceLock<[u8; 4]>>,
 }
@@ -59,6 +66,7 @@ impl Service {
             shares: Arc::default(),
             job_signals: Arc::default(),
             unstored_incidents: Arc::default(),
+            missed_runs: broadcast::Sender::new(MISSED_RUNS_MAX),
             lease_tag: Arc::default(),
         }
     }

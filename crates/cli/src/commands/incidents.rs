@@ -16,12 +16,12 @@ use crate::failure::Failure;
 use crate::local_time;
 use crate::output::{self, Cell, Output, Style, format_duration, messages};
 
-const KINDS: [&str; 5] = ["broken", "lost", "job_failed", "gave_up", "long_wait"];
+const KINDS: [&str; 6] = ["broken", "lost", "job_failed", "job_missed", "gave_up", "long_wait"];
 const SHOWN_DEFAULT: usize = 20;
 /// Runs of one job in a list without a filter, on a terminal.
 const SHOWN_RUNS_MAX: usize = 3;
 
-/// List past breaks, losses, failed runs and bad waits: each with its cause, newest first
+/// List past breaks, losses, failed or missed runs and bad waits: each with its cause, newest first
 ///
 /// A pipe gets one line for each, with tabs between: time in UTC, kind, lock, seconds, client, lock of the root, root,
 /// operator's key, reason or outcome. Repeats within a minute are one line; --json has their `count`.
@@ -134,9 +134,10 @@ fn show(incident: &Incident, out: &Output) -> Result<(), Failure> {
     };
     let activity = if incident.is_wait() { "waiting" } else { "holding" };
     let duration = format_duration(incident.duration.get());
-    let summary = match &incident.run {
-        Some(run) => format!("run {} after {duration}", describe_outcome(run)),
-        None => format!("{event} after {activity} {duration}"),
+    let summary = match (&incident.run, describe_missed(incident)) {
+        (Some(run), _) => format!("run {} after {duration}", describe_outcome(run)),
+        (None, Some(missed)) => format!("{missed} in the {duration} before"),
+        (None, None) => format!("{event} after {activity} {duration}"),
     };
     out.fitted_cells(&[
         local_time::format(incident.at.into()).into(),
@@ -150,14 +151,16 @@ fn show(incident: &Incident, out: &Output) -> Result<(), Failure> {
 
 fn facts(incident: &Incident) -> Vec<(&'static str, String)> {
     let role = if incident.is_wait() { "waiter" } else { "holder" };
-    let mut facts = vec![(role, messages::holder_name(incident.note.as_ref(), &incident.owner))];
+    let has_client = incident.kind != IncidentKind::JobMissed;
+    let client = || (role, messages::holder_name(incident.note.as_ref(), &incident.owner));
+    let mut facts = Vec::from_iter(has_client.then(client));
     if let Some(run) = &incident.run {
         facts.extend(run.host.clone().map(|host| ("host", host)));
         facts.extend(run.detail.clone().filter(|_| incident.by.is_none()).map(|it| ("detail", it)));
     }
     let reason = incident.reason.as_ref().map_or(String::new(), |reason| format!(": {reason}"));
     facts.extend(incident.by.as_ref().map(|by| ("by", format!("{by}{reason}"))));
-    if incident.run.is_none() || incident.root.is_some() {
+    if has_client && incident.run.is_none() || incident.root.is_some() {
         facts.push(("root", describe_root(incident)));
     }
     if let Some(root) = incident.root.as_ref().filter(|root| !root.through.is_empty()) {
@@ -182,10 +185,16 @@ fn describe_outcome(run: &IncidentRun) -> String {
     format!("{}{status}", run.outcome)
 }
 
+fn describe_missed(incident: &Incident) -> Option<String> {
+    let count = usize::try_from(incident.missed?).unwrap_or(usize::MAX);
+    Some(format!("missed {}", output::count(count, "run")))
+}
+
 fn piped_reason(incident: &Incident) -> String {
     let Some(run) = incident.run.as_ref().filter(|_| incident.kind == IncidentKind::JobFailed)
     else {
-        return incident.reason.as_ref().map_or("-", |reason| reason.as_str()).to_owned();
+        let reason = incident.reason.as_ref().map_or("-", |reason| reason.as_str());
+        return describe_missed(incident).unwrap_or_else(|| reason.to_owned());
     };
     let host = run.host.as_ref().map(|host| format!(" on {host}")).unwrap_or_default();
     let detail = run.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();

@@ -36,6 +36,7 @@ const KINDS = {
   broken: "Breaks",
   lost: "Losses",
   job_failed: "Failed runs",
+  job_missed: "Missed runs",
   gave_up: "Requests that gave up",
   long_wait: "Long waits",
 };
@@ -51,7 +52,7 @@ export const incidentsView = {
     const { items, next, incomplete } = await readIncidents(page, RUNS_PER_JOB_MAX);
     const none =
       noMatch(query, next, "incident") ??
-      emptyState("No break, loss, failed run, long wait or request that gave up is stored.");
+      emptyState("No break, loss, failed or missed run, long wait or request that gave up is stored.");
     return [
       items.length > 0 ? [incidentTable("Incidents", items), details(`Times are in ${formatZone(Date.now())}`)] : none,
       details(incomplete === true && "Some may be missing: there were more than the server stores"),
@@ -102,7 +103,8 @@ function timelineLink(incident) {
 }
 
 /** @param {Incident} incident @returns {Content} */
-function describeEvent({ kind, ended, duration, by, reason, blocked, count, limit_reached, name, run, more_runs }) {
+function describeEvent(incident) {
+  const { kind, ended, duration, by, reason, blocked, count, limit_reached, name, run, missed, more_runs } = incident;
   const length = formatDuration(duration);
   const more = details(
     count > 1 && `${formatCount(count, "time")} in that minute`,
@@ -118,6 +120,7 @@ function describeEvent({ kind, ended, duration, by, reason, blocked, count, limi
       more,
     ];
   }
+  if (missed) return [badge("bad", `missed ${formatCount(missed, "run")}`), details(`due for ${length}`), more];
   if (kind === "long_wait") return [badge("warning", `waited ${length}`), more];
   if (kind === "gave_up") return [badge("bad", `gave up after ${length}`), " ", attribution(by, reason ?? ""), more];
   return [
@@ -132,8 +135,8 @@ function describeEvent({ kind, ended, duration, by, reason, blocked, count, limi
 }
 
 /** @param {Incident} incident @returns {Content} */
-function describeRoot({ root, run }) {
-  if (!root) return !run && element("span", { class: "muted" }, "root unknown");
+function describeRoot({ root, run, missed }) {
+  if (!root) return !run && !missed && element("span", { class: "muted" }, "root unknown");
   const chain = root.through.map((lock) => [element("bdi", {}, lock), " → "]);
   return [
     !root.certain && "possibly ",

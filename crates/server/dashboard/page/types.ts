@@ -241,6 +241,7 @@ export interface Incident extends Client {
   limit_reached: boolean;
   count: number;
   run?: Pick<JobRun, "outcome" | "exit_status" | "host" | "detail">;
+  missed?: number;
   more_runs?: boolean;
 }
 

@@ -19,7 +19,7 @@ use crate::error::Error;
 pub(super) async fn plan(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Lock)?;
     let request: PlanJobRequest = call.read().await?;
-    call.ok(&call.service().plan_job(&caller, &name, request)?)
+    call.ok(&call.service().plan_job(&caller, &name, request).await?)
 }
 
 /// Creates the job if there is none, and waits until the client should start it.

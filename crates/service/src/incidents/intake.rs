@@ -9,7 +9,7 @@ use tenure_core::{
     Action, Change, KeyName, LockChange, LockName, Note, RunEnd, Share, WallTime, marks,
 };
 
-use super::runs::is_failed_run;
+use super::runs::is_failed_or_missed_run;
 use crate::key_prefixes::KeyPrefixes;
 
 /// A client that gives up sooner only tries the lock.
@@ -110,7 +110,7 @@ struct IntakeEntry {
 impl Intake {
     /// Returns false if a limit has dropped it, unless it is the expiry of a Redis key.
     pub(super) fn add(&mut self, incident: Incident, keys: &KeyPrefixes, now: WallTime) -> bool {
-        if self.track_hand_over(&incident) {
+        if self.track_hand_over(&incident) || self.has_missed_runs(&incident) {
             return true;
         }
         let (is_redis, number) = (is_redis_expiry(&incident), minute_of(incident.at.0));
@@ -154,6 +154,14 @@ impl Intake {
         index.and_then(|index| self.handed_over.remove(index)).is_some()
     }
 
+    /// A start that is repeated reports the same missed runs again.
+    fn has_missed_runs(&mut self, incident: &Incident) -> bool {
+        incident.kind == IncidentKind::JobMissed
+            && self.entries().map(|entry| &entry.incident).any(|it| {
+                (it.kind, &it.name, it.token) == (incident.kind, &incident.name, incident.token)
+            })
+    }
+
     fn entries(&mut self) -> impl Iterator<Item = &mut IntakeEntry> {
         self.minutes.values_mut().flatten().flat_map(|minute| &mut minute.entries)
     }
@@ -188,7 +196,7 @@ impl Minute {
     /// locks that have none.
     fn entry_that_counts(&mut self, incident: &Incident, max: usize) -> Option<&mut IntakeEntry> {
         let is_half_full = self.entries.len() >= max / 2;
-        let lock_max = if is_failed_run(incident) { PER_JOB_MAX } else { PER_LOCK_MAX };
+        let lock_max = if is_failed_or_missed_run(incident) { PER_JOB_MAX } else { PER_LOCK_MAX };
         let mut of_lock =
             Vec::from_iter(self.entries.iter_mut().filter(|it| it.incident.name == incident.name));
         match of_lock.iter().position(|it| is_repeat(&it.incident, incident)) {

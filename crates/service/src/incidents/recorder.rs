@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures::future::{BoxFuture, join4};
+use futures::future::{BoxFuture, join5};
 use parking_lot::Mutex;
 use tenure_api::{Incident, today};
 use tenure_core::{
@@ -13,6 +13,7 @@ use tenure_core::{
     RowValue, RowView, SubmitError, TableName, Topic, WriteRow, long_timer,
 };
 use tokio::sync::Notify;
+use tokio::sync::broadcast::error::RecvError;
 
 use super::intake::{Intake, PER_MINUTE_MAX, kind_of};
 use super::retention::surplus;
@@ -79,12 +80,7 @@ impl IncidentRecorder {
                 && !self.kept.is_zero()
                 && let Some(incident) = Incident::of(kind, change)
             {
-                let keys = self.host.get().map(|host| host.key_prefixes()).unwrap_or_default();
-                let is_accepted = self.intake.lock().add(incident, &keys, today());
-                if !is_accepted && let Some(host) = self.host.get() {
-                    host.count(CountedEvent::LimitReached("incidents", PER_MINUTE_MAX as u64));
-                }
-                self.arrival.notify_one();
+                self.add(incident);
             }
         }
     }
@@ -94,9 +90,29 @@ impl IncidentRecorder {
         Box::pin(async move {
             self.host.get_or_init(|| service.host.clone());
             let repeats = self.flush_repeats(service);
-            join4(self.sample(service), self.store_all(service), repeats, self.clean_up(service))
-                .await;
+            let (missed, stores) = (self.take_missed_runs(service), self.store_all(service));
+            join5(missed, self.sample(service), stores, repeats, self.clean_up(service)).await;
         })
+    }
+
+    fn add(&self, incident: Incident) {
+        let keys = self.host.get().map(|host| host.key_prefixes()).unwrap_or_default();
+        let is_accepted = self.intake.lock().add(incident, &keys, today());
+        if !is_accepted && let Some(host) = self.host.get() {
+            host.count(CountedEvent::LimitReached("incidents", PER_MINUTE_MAX as u64));
+        }
+        self.arrival.notify_one();
+    }
+
+    async fn take_missed_runs(&self, service: &Service) {
+        let mut missed_runs = service.missed_runs.subscribe();
+        while !self.kept.is_zero() {
+            match missed_runs.recv().await {
+                Ok(incident) => self.add(incident),
+                Err(RecvError::Lagged(count)) => self.intake.lock().dropped += count,
+                Err(RecvError::Closed) => return,
+            }
+        }
     }
 
     async fn flush_repeats(&self, service: &Service) {

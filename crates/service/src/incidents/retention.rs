@@ -6,7 +6,7 @@ use tenure_api::Incident;
 use tenure_core::LockName;
 
 use super::intake::is_redis_expiry;
-use super::runs::is_failed_run;
+use super::runs::is_failed_or_missed_run;
 use crate::key_prefixes::KeyPrefixes;
 
 /// Stored incidents of one kind. Expired Redis keys count as a kind of their own.
@@ -42,7 +42,7 @@ pub(super) fn surplus(stored: &[Incident], keys: &KeyPrefixes) -> Surplus {
         of_key.all.push(index);
         of_key.hours.entry(hour_of(incident)).or_default().push(index);
         *of_key.by_lock.entry(&incident.name).or_default() += 1;
-        if is_failed_run(incident) {
+        if is_failed_or_missed_run(incident) {
             of_key.runs_by_job.entry(&incident.name).or_default().push(index);
         }
     }

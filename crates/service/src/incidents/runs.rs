@@ -4,9 +4,9 @@ use tenure_api::{Incident, JobOutcome};
 use tenure_core::Note;
 use tenure_core::job::{Job, RunResult};
 
-/// Whether it is a run that no operator has ended.
-pub(super) fn is_failed_run(incident: &Incident) -> bool {
-    incident.run.is_some() && incident.by.is_none()
+/// Whether it is a run that was missed, or that no operator has ended.
+pub(super) fn is_failed_or_missed_run(incident: &Incident) -> bool {
+    incident.missed.is_some() || incident.run.is_some() && incident.by.is_none()
 }
 
 /// Adds what only the job has stored, if it still has the run.
@@ -22,8 +22,9 @@ pub(super) fn complete(incident: &mut Incident, job: &Job) {
 
 /// Returns true, and marks the last of them, if the page has `max` runs of the same job.
 pub(super) fn fold(page: &mut [Incident], earlier: &Incident, max: Option<usize>) -> bool {
-    let Some(max) = max.filter(|_| is_failed_run(earlier)) else { return false };
-    let mut of_job = page.iter_mut().filter(|it| is_failed_run(it) && it.name == earlier.name);
+    let Some(max) = max.filter(|_| is_failed_or_missed_run(earlier)) else { return false };
+    let mut of_job =
+        page.iter_mut().filter(|it| is_failed_or_missed_run(it) && it.name == earlier.name);
     let Some(last) = of_job.nth(max - 1) else { return false };
     last.more_runs = true;
     true

@@ -63,6 +63,16 @@ fn hung_deploy() -> RootHistory {
 }
 
 #[test]
+fn repeated_start_adds_its_missed_runs_once() {
+    let mut intake = Intake::default();
+    for _ in 0..2 {
+        let missed = incident(IncidentKind::JobMissed, "a", 60, 0);
+        intake.add(missed, &KeyPrefixes::default(), WallTime(0));
+    }
+    assert_eq!(intake.take().map(|(incident, _)| incident.count), Some(1));
+}
+
+#[test]
 fn routine_changes_and_standbys_are_no_incidents() {
     let long = Duration::from_secs(10);
     let kind = |action, seconds| kind_of(&change("a", action, seconds, 0), long);

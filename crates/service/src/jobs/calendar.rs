@@ -6,7 +6,7 @@ use croner::Cron;
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
 use jiff::{Timestamp, ZonedDateTime};
 use tenure_api::BadReason;
-use tenure_core::job::{Period, Schedule};
+use tenure_core::job::{Job, Period, Schedule};
 use tenure_core::{Note, WallTime};
 
 use super::{dialect, messages};
@@ -16,6 +16,8 @@ use crate::Error;
 const EARLY_START_MAX: Duration = Duration::from_secs(120);
 /// Periods that are counted one by one. A higher number is estimated from these.
 const COUNTED_PERIODS_MAX: u64 = 100;
+/// Clients differ in how long half a year is, and the clocks can change in between.
+const OFFSET_DATE_SLACK: Duration = Duration::from_secs(3 * 86_400);
 
 /// 40 years before the last year that the cron library searches. Every existing date comes within them.
 const NEAR_END_OF_SEARCH: WallTime =
@@ -75,16 +77,24 @@ impl Calendar {
         }
     }
 
-    /// Whether the expression has other times in a zone that is so many seconds ahead of UTC.
+    /// Whether the expression has other times on a machine that is so many seconds ahead of UTC at about this date.
     pub(super) fn differs_at_offset(&self, seconds: i32, date: WallTime) -> bool {
-        let Ok(offset) = Offset::from_seconds(seconds) else { return false };
-        let other = Calendar { zone: TimeZone::fixed(offset), ..self.clone() };
+        let offset_at = |date| Some(self.zone.to_offset(timestamp_of(date)?));
+        let nearby = [date.before(OFFSET_DATE_SLACK), date.after(OFFSET_DATE_SLACK)].map(offset_at);
+        let (Some(own), Ok(other)) = (nearby[0], Offset::from_seconds(seconds)) else {
+            return false;
+        };
+        if nearby.contains(&Some(other)) {
+            return false;
+        }
+        let [own, other] =
+            [own, other].map(|offset| Calendar { zone: TimeZone::fixed(offset), ..self.clone() });
         // A difference shows after a gap between two times. These dates fall into any gap of a minute, an hour or a day.
         let steps = [(60, 60), (3_600, 24), (86_400, 366)].into_iter();
         let mut dates = steps.flat_map(|(step, count)| {
             (0..count).map(move |number| date.after(Duration::from_secs(number * step)))
         });
-        dates.any(|date| self.next_after(date) != other.next_after(date))
+        dates.any(|date| own.next_after(date) != other.next_after(date))
     }
 
     /// The period that contains a date.
@@ -149,8 +159,15 @@ impl Calendar {
     }
 
     fn local(&self, date: WallTime) -> Option<ZonedDateTime> {
-        let second = Timestamp::from_second(i64::try_from(date.0 / 1000).ok()?).ok()?;
-        Some(second.to_zoned_datetime(self.zone.clone()))
+        Some(timestamp_of(date)?.to_zoned_datetime(self.zone.clone()))
+    }
+}
+
+/// The zone for requests that name none. If each machine brought its own, the job would run once for each zone.
+pub(crate) fn stored_zone(job: Option<&Job>) -> Option<&str> {
+    match &job?.declared.schedule {
+        Schedule::Calendar { time_zone, .. } => Some(time_zone.as_str()),
+        Schedule::Every(_) => None,
     }
 }
 
@@ -172,6 +189,11 @@ fn find_zone(name: &str) -> Result<TimeZone, Error> {
 /// Where the period of `next` begins.
 fn boundary(last: WallTime, next: WallTime) -> WallTime {
     next.before((next.since(last) / 10).min(EARLY_START_MAX))
+}
+
+/// In whole seconds.
+fn timestamp_of(date: WallTime) -> Option<Timestamp> {
+    Timestamp::from_second(i64::try_from(date.0 / 1000).ok()?).ok()
 }
 
 fn date_of(time: ZonedDateTime) -> WallTime {

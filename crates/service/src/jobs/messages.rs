@@ -37,11 +37,11 @@ pub(super) fn failure_warning(name: &LockName, run: &Run) -> String {
     format!("{name} is skipped, although its last run{host} {outcome}; `rerun` repeats it")
 }
 
-pub(super) fn zone_warning(name: &LockName, offset_seconds: i32) -> String {
+pub(super) fn zone_warning(name: &LockName, zone: &Note, offset_seconds: i32) -> String {
     let (sign, minutes) =
         (if offset_seconds < 0 { '-' } else { '+' }, offset_seconds.unsigned_abs() / 60);
     format!(
-        "{name} has its schedule in UTC, but this machine's zone (UTC{sign}{:02}:{:02}) gives other times, so runs can be skipped: set `time_zone`",
+        "{name} has its schedule in {zone}, but this machine's zone (UTC{sign}{:02}:{:02}) gives other times, so runs can be skipped: set `time_zone`",
         minutes / 60,
         minutes % 60
     )

@@ -1,10 +1,10 @@
 //! The wait of a scheduler: from its request and the stored job to what it is told.
 
 use tenure_api::{BadReason, JobDue, Seconds, StartJobRequest, Timestamp, WaitForJobRequest};
-use tenure_core::job::{Job, JobAction, Schedule, Start, Warning};
+use tenure_core::job::{Job, JobAction, Start, Warning};
 use tenure_core::{LockName, WallTime, limits};
 
-use super::calendar::Calendar;
+use super::calendar::{Calendar, stored_zone};
 use super::{messages, start};
 use crate::Error;
 
@@ -32,7 +32,7 @@ pub(crate) fn outlook(
     let mut start = start_request(request);
     start.schedule = Some(calendar.expression.to_string());
     start.time_zone = Some(calendar.time_zone.to_string());
-    let start = start::read_start(&start, limits::TTL_MAX, now)?;
+    let start = start::read_start(&start, job, limits::TTL_MAX, now)?;
     let due_at = job
         .and_then(|job| job.next_start(&start, now, asked_at))
         .or_else(|| calendar.times_after(asked_at.unwrap_or(now)).next())
@@ -65,7 +65,7 @@ fn outlook_of_interval(
     asked_at: Option<WallTime>,
     now: WallTime,
 ) -> Result<Outlook, Error> {
-    let start = start::read_start(&start_request(request), limits::TTL_MAX, now)?;
+    let start = start::read_start(&start_request(request), job, limits::TTL_MAX, now)?;
     let due_at = job.and_then(|job| job.next_start(&start, now, asked_at)).unwrap_or(now).max(now);
     let times = std::iter::successors(Some(due_at), |time| Some(time.after(every.get())));
     let mut response = JobDue::default();
@@ -76,7 +76,6 @@ fn outlook_of_interval(
     Ok(Outlook { response, due_at, declaration: None })
 }
 
-/// Machines in several zones that give none all take that of the job. Otherwise it would run once for each zone.
 fn calendar(
     name: &LockName,
     request: &WaitForJobRequest,
@@ -85,12 +84,11 @@ fn calendar(
     let expression = request.schedule.as_ref().ok_or_else(|| Error::missing("schedule"))?;
     let zone = request.time_zone.as_ref().or(request.host_time_zone.as_ref());
     let own = Calendar::new(expression, zone.map_or("UTC", String::as_str))?;
-    match job.filter(|_| request.time_zone.is_none()).map(|job| &job.declared.schedule) {
-        Some(Schedule::Calendar { expression, time_zone })
-            if *expression == own.expression && *time_zone != own.time_zone =>
-        {
-            let warning = messages::kept_zone_warning(name, time_zone, &own.time_zone);
-            Ok((Calendar::new(expression.as_str(), time_zone.as_str())?, Some(warning)))
+    match stored_zone(job).filter(|_| request.time_zone.is_none()) {
+        Some(stored) if stored != own.time_zone.as_str() => {
+            let kept = Calendar::new(expression, stored)?;
+            let warning = messages::kept_zone_warning(name, &kept.time_zone, &own.time_zone);
+            Ok((kept, Some(warning)))
         }
         _ => Ok((own, None)),
     }

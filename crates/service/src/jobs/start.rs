@@ -5,10 +5,10 @@ use std::time::Duration;
 use tenure_api::{
     BadReason, Grant, JobPlan, JobStart, PlanJobRequest, Seconds, StartJobRequest, Timestamp,
 };
-use tenure_core::job::{Schedule, Start, StartAnswer, StartTerms, Warning, due_after};
+use tenure_core::job::{Job, Schedule, Start, StartAnswer, StartTerms, Warning, due_after};
 use tenure_core::{LockName, Note, RequestKey, WallTime, limits};
 
-use super::calendar::Calendar;
+use super::calendar::{Calendar, stored_zone};
 use super::continuation::Continuation;
 use super::messages;
 use super::new_interval::are_twins;
@@ -21,14 +21,16 @@ const RUN_TTL_MAX: Duration = Duration::from_secs(600);
 /// Scheduled times in a plan.
 pub(super) const PLANNED_TIMES: usize = 3;
 const MILLISECOND: Duration = Duration::from_millis(1);
+const HALF_YEAR: Duration = Duration::from_secs(182 * 86_400);
 
 pub(crate) fn plan(
     request: &PlanJobRequest,
+    job: Option<&Job>,
     ttl_max: Duration,
     now: WallTime,
 ) -> Result<JobPlan, Error> {
     let (start, calendar) =
-        read_schedule(request.every, &request.schedule, &request.time_zone, ttl_max, now)?;
+        read_schedule(request.every, &request.schedule, &request.time_zone, job, ttl_max, now)?;
     let length = start.period.map(|period| period.length()).or(request.every.map(Seconds::get));
     let mut plan = JobPlan::default();
     // A crashed run holds the lock for one TTL, which costs one more run at most.
@@ -36,17 +38,20 @@ pub(crate) fn plan(
         Seconds(due_after(length.unwrap_or_default()).clamp(RUN_TTL_MIN, RUN_TTL_MAX).min(ttl_max));
     if let Some(calendar) = calendar {
         (plan.next, plan.warning) = (next_times(&calendar, now), calendar.warning());
+        plan.time_zone = Some(calendar.time_zone.to_string());
+        plan.needs_time_zone = request.time_zone.is_none() && stored_zone(job).is_none();
     }
     Ok(plan)
 }
 
 pub(crate) fn read_start(
     request: &StartJobRequest,
+    job: Option<&Job>,
     ttl_max: Duration,
     now: WallTime,
 ) -> Result<Start, Error> {
     let (start, _) =
-        read_schedule(request.every, &request.schedule, &request.time_zone, ttl_max, now)?;
+        read_schedule(request.every, &request.schedule, &request.time_zone, job, ttl_max, now)?;
     let retries = request.retries.unwrap_or(0);
     if retries > limits::JOB_RETRIES_MAX {
         let detail =
@@ -80,9 +85,10 @@ pub(crate) fn response(
     start: &Start,
     answer: StartAnswer,
     place_id: u64,
+    now: WallTime,
 ) -> JobStart {
     let mut response = JobStart::default();
-    response.warning = warning(name, request, start, &answer);
+    response.warning = warning(name, request, start, &answer, now);
     match answer.result {
         Ok((granted, run)) => {
             response.started = true;
@@ -117,6 +123,7 @@ fn warning(
     request: &StartJobRequest,
     start: &Start,
     answer: &StartAnswer,
+    now: WallTime,
 ) -> Option<String> {
     let (skipped, is_first) = (answer.result.as_ref().err(), request.continuation.is_none());
     let is_waiting = skipped.is_some_and(|it| it.wait.is_some());
@@ -133,19 +140,27 @@ fn warning(
     // A scheduler reports each skip, and has no exit status that could hide the failure.
     let failure =
         skipped.and_then(|it| it.failure.as_ref()).filter(|_| request.scheduler != Some(true));
-    let offset = start.period.filter(|_| is_first).and_then(|it| other_offset(request, it.begins));
     messages::joined([
         of_rules,
         failure.map(|run| messages::failure_warning(name, run)),
-        offset.map(|offset| messages::zone_warning(name, offset)),
+        zone_warning(name, request, &start.schedule, now),
     ])
 }
 
-/// An offset of the client's zone at which a schedule without a zone would have other times.
-fn other_offset(request: &StartJobRequest, date: WallTime) -> Option<i32> {
-    let offsets = request.utc_offsets.filter(|_| request.time_zone.is_none())?;
-    let calendar = Calendar::new(request.schedule.as_ref()?, "UTC").ok()?;
-    offsets.into_iter().find(|offset| *offset != 0 && calendar.differs_at_offset(*offset, date))
+/// Says so if a schedule without a zone would have other times in the client's zone.
+fn zone_warning(
+    name: &LockName,
+    request: &StartJobRequest,
+    schedule: &Schedule,
+    now: WallTime,
+) -> Option<String> {
+    let is_checked = request.time_zone.is_none() && request.continuation.is_none();
+    let offsets = request.utc_offsets.filter(|_| is_checked)?;
+    let Schedule::Calendar { expression, time_zone } = schedule else { return None };
+    let calendar = Calendar::new(expression.as_str(), time_zone.as_str()).ok()?;
+    let mut seasons = offsets.into_iter().zip([now, now.after(HALF_YEAR)]);
+    let (offset, _) = seasons.find(|(offset, date)| calendar.differs_at_offset(*offset, *date))?;
+    Some(messages::zone_warning(name, time_zone, offset))
 }
 
 fn read_terms(request: &StartJobRequest, start: &Start) -> Result<StartTerms, Error> {
@@ -164,6 +179,7 @@ fn read_schedule(
     every: Option<Seconds>,
     expression: &Option<String>,
     time_zone: &Option<String>,
+    job: Option<&Job>,
     ttl_max: Duration,
     now: WallTime,
 ) -> Result<(Start, Option<Calendar>), Error> {
@@ -182,7 +198,8 @@ fn read_schedule(
         }
         (Some(Seconds(every)), None, None) => Ok((Start::new(Schedule::Every(every), None), None)),
         (None, Some(expression), _) => {
-            let calendar = Calendar::new(expression, time_zone.as_deref().unwrap_or("UTC"))?;
+            let zone = time_zone.as_deref().or(stored_zone(job)).unwrap_or("UTC");
+            let calendar = Calendar::new(expression, zone)?;
             Ok((Start::new(calendar.schedule(), Some(calendar.period_at(now)?)), Some(calendar)))
         }
     }

@@ -202,8 +202,9 @@ impl Server {
     }
 
     fn send(&mut self, client: &mut Client) -> Result<(), Answer> {
+        let job = self.machine.job(&name()).map(|job| &**job);
         let start =
-            start::read_start(&client.request, limits::TTL_MAX, WallTime(self.date)).unwrap();
+            start::read_start(&client.request, job, limits::TTL_MAX, WallTime(self.date)).unwrap();
         let (life, request) =
             (Life::Session(client.session), RequestName::Client(client.request_id.clone()));
         let attributes = marks::of_start(client.request.owner.as_ref());
@@ -227,7 +228,7 @@ impl Server {
         {
             self.apply(Some(client.session), Command::Acquire(Box::new(place)));
         }
-        client.response = start::response(&name(), &client.request, &start, answer, 0);
+        client.response = start::response(&name(), &client.request, &start, answer, 0, now);
         Ok(())
     }
 

@@ -92,6 +92,11 @@ pub(super) fn skip_name(reason: SkipReason) -> SkipName {
     }
 }
 
+/// The periods without a run directly before this one.
+pub(crate) fn missed_before(run: &Run, schedule: &Schedule) -> u64 {
+    run.due_since.map_or(0, |since| missed_counter(schedule)(since, run.started_at))
+}
+
 /// Counts the whole periods between two dates. Most jobs miss none, and need no calendar.
 fn missed_counter(schedule: &Schedule) -> impl Fn(WallTime, WallTime) -> u64 {
     let calendar = LazyCell::new(move || match schedule {

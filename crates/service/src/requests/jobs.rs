@@ -6,6 +6,7 @@ mod scheduler;
 mod starts;
 
 use std::ops::Bound;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -24,18 +25,21 @@ use crate::service::unexpected;
 use crate::{Error, Freshness, Identity, Service};
 
 impl Service {
-    /// Checks a schedule. Reads and writes no state.
-    pub fn plan_job(
-        &self,
-        identity: &Identity,
-        name: &LockName,
+    /// Checks a schedule. Writes no state.
+    pub fn plan_job<'a>(
+        &'a self,
+        identity: &'a Identity,
+        name: &'a LockName,
         request: PlanJobRequest,
-    ) -> Result<JobPlan, Error> {
-        check_name(identity, name)?;
-        let mut plan = start::plan(&request, ttl_max(identity), self.date())?;
-        let has_queue = self.format_version() >= FormatVersion::SCHEDULERS;
-        plan.hold = has_queue.then(|| Seconds(self.host.hold().min(HOLD_MAX)));
-        self.require(Requirement::JOBS).map(|()| plan)
+    ) -> BoxFuture<'a, Result<JobPlan, Error>> {
+        Box::pin(async move {
+            check_name(identity, name)?;
+            let job = self.job_for_zone(name, &request.schedule, &request.time_zone).await?;
+            let mut plan = start::plan(&request, job.as_deref(), ttl_max(identity), self.date())?;
+            let has_queue = self.format_version() >= FormatVersion::SCHEDULERS;
+            plan.hold = has_queue.then(|| Seconds(self.host.hold().min(HOLD_MAX)));
+            self.require(Requirement::JOBS).map(|()| plan)
+        })
     }
 
     /// Records the end of a run and releases its lock.
@@ -188,6 +192,19 @@ impl Service {
             wanted = Freshness::Local;
             tokio::task::yield_now().await;
         }
+    }
+
+    /// Reads the job only if a schedule lacks its zone.
+    async fn job_for_zone(
+        &self,
+        name: &LockName,
+        schedule: &Option<String>,
+        time_zone: &Option<String>,
+    ) -> Result<Option<Arc<Job>>, Error> {
+        if schedule.is_none() || time_zone.is_some() {
+            return Ok(None);
+        }
+        Ok(self.backend.job(name).await?)
     }
 
     async fn change_job(

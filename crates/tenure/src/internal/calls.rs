@@ -250,7 +250,7 @@ fn shorten_job(job: &mut JobView, shorten: Shorten<'_>) {
 // Scheduled jobs.
 calls! {
     PlanJob { name: LockName, body: PlanJobRequest } -> JobPlan, |c, b| Read,
-    HttpCall::post(paths::job(&c.name, "/plan"), &c.body), async { b.service.plan_job(&b.identity, &c.name, c.body) }, {
+    HttpCall::post(paths::job(&c.name, "/plan"), &c.body), async { b.service.plan_job(&b.identity, &c.name, c.body).await }, {
         names_one_lock!(name);
         fn is_download(&self) -> bool { false }
     };

@@ -13,6 +13,7 @@ everywhere! {
     wrong_requests_name_their_field
     repeated_start_has_one_place_and_one_run
     wait_creates_its_job_and_ends_with_an_allowed_rerun
+    plan_needs_a_zone_until_the_job_has_one
 }
 
 async fn start(api: &Api, name: &str, session: &str) -> Reply {
@@ -64,6 +65,23 @@ async fn wait_creates_its_job_and_ends_with_an_allowed_rerun(api: Api) {
     let rerun = api.post("/v1/jobs/a/wait/rerun", json!({"token": 0, "reason": "a trial"}));
     let (woken, _) = tokio::join!(api.post("/v1/schedules/a/wait/wait", body), rerun);
     assert_eq!(woken.json["due"], true);
+}
+
+async fn plan_needs_a_zone_until_the_job_has_one(api: Api) {
+    let plan = async |body| {
+        let plan = api.post("/v1/jobs/a/plan", body).await.json;
+        json!([plan["needs_time_zone"], plan["time_zone"]])
+    };
+    let daily = json!({"schedule": "@daily"});
+    assert_eq!(plan(json!({"every": 60})).await, json!([null, null]));
+    assert_eq!(plan(daily.clone()).await, json!([true, "UTC"]));
+    let (_, session) = api.session().await;
+    let mut body = json!({"session": session, "request_id": "request-1", "schedule": "@daily", "time_zone": "Asia/Tokyo"});
+    api.post("/v1/jobs/a/start", body.clone()).await;
+    (body["session"], body["time_zone"]) = (json!(api.session().await.1), Value::Null);
+    assert_eq!(api.post("/v1/jobs/a/start", body).await.status, 200);
+    assert_eq!(plan(daily).await, json!([null, "Asia/Tokyo"]));
+    assert_eq!(plan(json!({"schedule": "@daily", "time_zone": "UTC"})).await, json!([null, "UTC"]));
 }
 
 async fn failed_run_is_shown_rerun_and_removed(api: Api) {

@@ -36,7 +36,7 @@ fn expressions_are_read_as_cron_reads_them() {
 #[test]
 fn wrong_schedule_is_rejected_by_name() {
     let field = |request: &StartJobRequest| {
-        start::read_start(request, limits::TTL_MAX, WallTime(NEW_YEAR))
+        start::read_start(request, None, limits::TTL_MAX, WallTime(NEW_YEAR))
             .unwrap_err()
             .field
             .clone()

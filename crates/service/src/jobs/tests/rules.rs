@@ -317,6 +317,48 @@ fn zone_of_the_host_causes_a_warning_only_if_it_gives_other_times() {
 }
 
 #[test]
+fn start_without_a_zone_takes_that_of_the_job() {
+    for mut server in servers() {
+        let mut first = cron("0 9 * * *");
+        first.time_zone = Some("America/New_York".into());
+        server.pass(14 * HOUR);
+        assert!(server.run(&first).started);
+        // 09:00 in UTC, and then in New York.
+        for (hours, is_due) in [(19, false), (5, true)] {
+            server.pass(hours * HOUR);
+            let response = server.run(&cron("0 9 * * *"));
+            assert_eq!((response.started, response.warning), (is_due, None));
+        }
+        server.run(&cron("0 10 * * *"));
+        assert_eq!(server.view().time_zone, first.time_zone);
+        let mut other = scheduler("0 11 * * *", "a");
+        other.host_time_zone = Some("Asia/Tokyo".into());
+        assert_eq!(Some(server.poll(&mut other).response.time_zone), first.time_zone);
+    }
+}
+
+#[test]
+fn zone_of_the_host_is_compared_with_that_of_the_job() {
+    let (winter, summer) = (3_600, 7_200);
+    // In Berlin, summer lasts from day 86 to day 303.
+    for (day, offsets, warns) in [
+        (0, [winter, summer], false),
+        (100, [summer, summer], false),
+        (120, [summer, winter], false),
+        (0, [winter, winter], true),
+        (0, [0, 0], true),
+    ] {
+        let ([mut server, _], mut job) = (servers(), cron("0 3 * * *"));
+        server.pass(day * DAY);
+        job.time_zone = Some("Europe/Berlin".into());
+        server.run(&job);
+        (job.time_zone, job.utc_offsets) = (None, Some(offsets));
+        let warning = server.run(&job).warning.unwrap_or_default();
+        assert_eq!(warning.contains("in Europe/Berlin"), warns, "{offsets:?} on day {day}");
+    }
+}
+
+#[test]
 fn job_and_its_lock_stay_and_are_reported_until_the_job_is_removed() {
     for (mut server, job) in daily_jobs() {
         let client = server.start(&job);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_api::{Code, JobStart, Seconds, StartJobRequest};
-use tenure_core::job::{Schedule, Start, StartAnswer};
+use tenure_api::{Code, Incident, JobStart, Seconds, StartJobRequest};
+use tenure_core::job::{Job, Schedule, Start, StartAnswer};
 use tenure_core::{
     Acquire, Answer, Claim, Command, FormatVersion, LeaseRecord, Life, LockName, RequestId,
     RequestKey, RequestName, Want, marks,
@@ -13,7 +13,7 @@ use tenure_core::{
 use super::{check_name, ttl_max};
 use crate::host::CountedEvent;
 use crate::jobs::continuation::Continuation;
-use crate::jobs::{new_interval, start};
+use crate::jobs::{new_interval, start, view};
 use crate::requests::fields::{HOLD_MAX, at_most};
 use crate::requests::queue::{AcquireOutcome, Hold};
 use crate::service::unexpected;
@@ -77,12 +77,12 @@ impl Service {
 impl StartCall<'_> {
     /// Responds at once, so that the client can show why it waits.
     async fn begin(&self) -> Result<JobStart, Error> {
-        let start = self.read_start()?;
+        let start = self.read_start(None)?;
         // A request without a session is invalid, also if the start is early.
         self.acquire()?;
         let place_id = self.new_place_id()?;
         if let Some(answer) = self.skip_if_early(&start).await? {
-            return Ok(start::response(&self.name, &self.request, &start, answer, place_id));
+            return Ok(self.response(&start, answer, place_id));
         }
         let (mut start, mut answer) = self.decide().await?;
         let wait = answer.result.as_ref().err().and_then(|skipped| skipped.wait);
@@ -96,7 +96,7 @@ impl StartCall<'_> {
             (start, answer) = self.decide().await?;
             answer.warning = answer.warning.or(first_warning);
         }
-        let mut response = start::response(&self.name, &self.request, &start, answer, place_id);
+        let mut response = self.response(&start, answer, place_id);
         if must_pause {
             add_pause(&mut response);
         }
@@ -122,7 +122,7 @@ impl StartCall<'_> {
         hold: Duration,
     ) -> Result<JobStart, Error> {
         // An invalid request must not get the lock.
-        self.read_start()?;
+        self.read_start(None)?;
         let left = continuation.until.since(self.service.date()).max(LAST_HOLD_MIN);
         let place = self.wait_in_place(continuation, hold.min(left)).await?;
         let place_id = match continuation.place {
@@ -130,7 +130,7 @@ impl StartCall<'_> {
             _ => self.new_place_id()?,
         };
         let (start, answer) = self.decide().await?;
-        let mut response = start::response(&self.name, &self.request, &start, answer, place_id);
+        let mut response = self.response(&start, answer, place_id);
         if place != PlaceOutcome::Taken {
             add_pause(&mut response);
         }
@@ -146,7 +146,10 @@ impl StartCall<'_> {
     }
 
     async fn decide(&self) -> Result<(Start, StartAnswer), Error> {
-        let start = self.read_start()?;
+        // Anew after each wait: the start stores its zone, and must not bring back one that was changed meanwhile.
+        let StartJobRequest { schedule, time_zone, .. } = &self.request;
+        let job = self.service.job_for_zone(&self.name, schedule, time_zone).await?;
+        let start = self.read_start(job.as_deref())?;
         let _reserved = self.service.admit_job(&self.name).await?;
         let mut answer = self.submit(&start).await?;
         if let Some(twin) = new_interval::twin_declaration(&start, &answer)
@@ -155,8 +158,15 @@ impl StartCall<'_> {
             self.service.change_job(self.identity, self.name.clone(), twin).await?;
             answer = self.submit(&start).await?;
         }
-        if let Ok((granted, _)) = &answer.result {
+        if let Ok((granted, run)) = &answer.result {
             self.service.host.count(CountedEvent::Granted(granted));
+            let (owner, missed) =
+                (granted.owner.clone(), view::missed_before(run, &start.schedule));
+            if let Some(incident) = Incident::of_missed_runs(self.name.clone(), owner, run, missed)
+            {
+                // An embedded service has no recorder.
+                let _unread = self.service.missed_runs.send(incident);
+            }
         }
         Ok((start, answer))
     }
@@ -188,8 +198,12 @@ impl StartCall<'_> {
         }
     }
 
-    fn read_start(&self) -> Result<Start, Error> {
-        start::read_start(&self.request, ttl_max(self.identity), self.service.date())
+    fn response(&self, start: &Start, answer: StartAnswer, place_id: u64) -> JobStart {
+        start::response(&self.name, &self.request, start, answer, place_id, self.service.date())
+    }
+
+    fn read_start(&self, job: Option<&Job>) -> Result<Start, Error> {
+        start::read_start(&self.request, job, ttl_max(self.identity), self.service.date())
     }
 
     /// What the start and its place have in common.
