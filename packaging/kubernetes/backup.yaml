@@ -31,8 +31,9 @@ spec:
           containers:
             - name: backup
               image: registry.example.org/tenure:0.8.0
-              command: [tenure, once, tenure-backup, --schedule, *schedule, --time-zone, *zone, --retries=2, --]
-              args: [tenure, cluster, backup, --overwrite, /backup/tenure.backup]
+              # Each start writes a backup or fails. The wait outlasts the lock of a pod that was killed.
+              command: [tenure, once, tenure-backup, --schedule, *schedule, --time-zone, *zone]
+              args: [--rerun, --wait=15m, --conflict-exit-code=1, --, tenure, cluster, backup, --overwrite, /backup/tenure.backup]
               env:
                 - { name: TENURE_URL, value: "https://tenure:7420" }
                 - { name: TENURE_CA, value: /tls/ca.crt }

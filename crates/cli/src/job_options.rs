@@ -18,6 +18,9 @@ use crate::{acquire, grant_variables, local_time, watchdog};
 
 /// How much later a machine that lacks the program starts. Less than the 6 s by which `--every 1m` may be late.
 const MISSING_PROGRAM_DELAY: Duration = Duration::from_secs(5);
+/// Built-ins and keywords that work only inside a shell. Some systems have programs of these names, which have no effect.
+const SHELL_WORDS: &str = "! . : { [[ alias builtin case cd command declare eval exec exit export for hash if local \
+    popd pushd read readonly set shopt source trap typeset ulimit umask unset until wait while";
 /// Fields of the HTTP API in the server's errors and warnings, and the flags that set them.
 const FLAGS: [(&str, &str); 9] = [
     ("`schedule`", "--schedule"),
@@ -131,6 +134,19 @@ pub(crate) fn connection(
 /// The time that a run is for, in RFC 3339. It begins with the date in the job's zone.
 pub(crate) fn scheduled_at(grant: &Grant, zone: &str) -> Option<String> {
     Some(local_time::format_in(grant.scheduled_at()?, &local_time::zone_named(zone), "%FT%T%:z"))
+}
+
+/// Refuses the beginning of a shell line. With `-- cd DIR && CMD`, each machine that is skipped would run CMD.
+pub(crate) fn refuse_shell_word(program: &OsStr) -> Result<(), Failure> {
+    let word = program.to_string_lossy();
+    let variable = word.split_once('=').map(|(name, _)| name).filter(|name| !name.contains('/'));
+    // The value can be a secret.
+    let shown = match variable {
+        Some(name) => format!("{}=…", output::clean(name)),
+        None if SHELL_WORDS.split(' ').any(|known| known == word) => word.to_string(),
+        None => return Ok(()),
+    };
+    Err(Failure::usage(format!("`{shown}` needs a shell: put the whole line into -- sh -c 'LINE'")))
 }
 
 /// Lets a machine that has the program take the run. The start still follows, so that the job is reported as failed

@@ -10,7 +10,6 @@ use crate::failure::Failure;
 
 const FORMS: &str = "give a duration before now (10m), a time of day (03:12), or a date and time (2026-12-26T03:12)";
 const EPOCH: DateTime = datetime(1970, 1, 1, 0, 0, 0, 0);
-const HALF_A_YEAR: Duration = Duration::from_hours(182 * 24);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A time in the past, for a flag.
@@ -33,29 +32,6 @@ pub(crate) fn check_order(
 /// The time of day, with the date if that is not today.
 pub(crate) fn format(time: SystemTime) -> String {
     format_at(time, SystemTime::now(), &local_zone())
-}
-
-/// The IANA name of this machine's zone. `None` if it has none and is not UTC, as with a copied /etc/localtime, or if
-/// `TZ` is wrong.
-pub(crate) fn zone_name() -> Option<String> {
-    let zone = match (TimeZone::try_system(), std::env::var("TZ")) {
-        (Ok(zone), _) => zone,
-        // A container may have no files of zones.
-        (Err(_), Ok(name)) => TimeZoneDatabase::bundled().get(name.trim_start_matches(':')).ok()?,
-        (Err(_), Err(_)) => TimeZone::UTC,
-    };
-    let now = jiff::Timestamp::now();
-    let is_utc = zone.to_offset(now) == Offset::UTC && zone.following(now).next().is_none();
-    // UTC has many names, which would count as different schedules.
-    if is_utc { Some("UTC".to_owned()) } else { true_name(&zone, now).map(str::to_owned) }
-}
-
-/// A file that is mounted over the link /etc/localtime replaces the link's target, and so has the name of another zone.
-fn true_name(zone: &TimeZone, now: jiff::Timestamp) -> Option<&str> {
-    let name = zone.iana_name()?;
-    let Ok(named) = TimeZoneDatabase::bundled().get(name) else { return Some(name) };
-    let seasons = [now, now.checked_sub(HALF_A_YEAR).unwrap_or(now)];
-    seasons.iter().all(|at| named.to_offset(*at) == zone.to_offset(*at)).then_some(name)
 }
 
 /// The zone that a server has accepted under this name; UTC if this machine does not know it.

@@ -116,14 +116,14 @@ impl Tenure {
         Once { inner: self.inner.once(name, interval) }
     }
 
-    /// Runs `work` at most once per `every`, in whichever program tries first; see [`crate::Tenure::once`]. The run is
-    /// recorded as finished even if `work` returns an error; for work that can fail, use [`Tenure::every`].
-    pub fn once<T>(
+    /// Runs `work` at most once per `every`, in whichever program tries first; see [`crate::Tenure::once`]. For work
+    /// that can fail or has a result, use [`Tenure::every`] and [`Once::try_run`].
+    pub fn once(
         &self,
         name: impl IntoText<LockName>,
         every: Duration,
-        work: impl FnOnce() -> T,
-    ) -> Result<Turn<T>, RunError> {
+        work: impl FnOnce(),
+    ) -> Result<Turn<()>, RunError> {
         self.every(name, every).run(|_grant| work())
     }
 

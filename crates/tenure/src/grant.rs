@@ -426,7 +426,20 @@ impl Grant {
 
     /// Releases the grant and waits for the answer, at most for as long as the grant could have lasted.
     /// [`ReleaseError::Lost`]: it was lost before. Dropping the future releases the grant in the background.
-    pub async fn release(mut self) -> Result<(), ReleaseError> {
+    pub fn release(self) -> impl Future<Output = Result<(), ReleaseError>> + Send {
+        self.finish(RunOutcome::Finished)
+    }
+
+    /// Like [`release`](Grant::release), but records the outcome if this is the lock of a [scheduled job](crate::Once).
+    pub fn finish(
+        mut self,
+        outcome: RunOutcome,
+    ) -> impl Future<Output = Result<(), ReleaseError>> + Send {
+        self.set_outcome(outcome);
+        self.end()
+    }
+
+    async fn end(mut self) -> Result<(), ReleaseError> {
         self.update(LeaseMachine::begin_release);
         if let Phase::Lost(reason) = self.held.entry.phase() {
             return Err(ReleaseError::Lost(self.held.loss(reason)));
@@ -447,15 +460,6 @@ impl Grant {
             run.report = None;
         }
         result
-    }
-
-    /// Like [`release`](Grant::release), but records the outcome if this is the lock of a [scheduled job](crate::Once).
-    pub fn finish(
-        mut self,
-        outcome: RunOutcome,
-    ) -> impl Future<Output = Result<(), ReleaseError>> + Send {
-        self.set_outcome(outcome);
-        self.release()
     }
 
     /// What a release reports, if this is the lock of a scheduled job.

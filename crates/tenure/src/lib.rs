@@ -81,6 +81,7 @@ mod connect;
 mod election;
 mod error;
 mod grant;
+mod host_zone;
 mod internal;
 mod once;
 mod owner;
@@ -110,6 +111,8 @@ pub use error::{
 pub use grant::handle::GrantHandle;
 pub use grant::upgrade::UpgradeError;
 pub use grant::{Grant, State};
+#[doc(hidden)]
+pub use host_zone::host_time_zone;
 #[doc(hidden)]
 pub use internal::job_start::JobNotice;
 pub use internal::url::BadUrl;

@@ -3,10 +3,9 @@
 use std::any::type_name;
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use futures::future::{BoxFuture, join};
-use jiff::tz::TimeZone;
 use tenure_api::{JobDue, JobStart, Seconds, StartJobRequest, WaitForJobRequest};
 use tenure_core::marks::JOB;
 use tenure_core::{BadText, Lease, LockName, Note, limits};
@@ -15,6 +14,7 @@ use tokio::sync::mpsc;
 use crate::config::host_name;
 use crate::error::{AcquireError, Error, Held, Refusal, RunError};
 use crate::grant::{Grant, GrantOptions};
+use crate::host_zone::{host_time_zone, utc_offsets};
 use crate::internal::calls::WaitForJob;
 use crate::internal::job_start::{JobNotice, Start};
 use crate::internal::retry::rule::RetryRule;
@@ -23,8 +23,6 @@ use crate::internal::{ClientHandle, Failure, logging, nesting};
 use crate::request::Attempt;
 use crate::run_outcome::RunOutcome;
 use crate::text::IntoText;
-
-const HALF_YEAR: Duration = Duration::from_secs(182 * 86_400);
 
 /// A start of a scheduled job; see [`Tenure::once`](crate::Tenure::once) and
 /// [`Tenure::scheduled`](crate::Tenure::scheduled). Of all starts in a period, in all programs, the first one runs.
@@ -37,6 +35,8 @@ pub struct Once<'a> {
     client: &'a Arc<ClientHandle>,
     name: Result<LockName, Refusal>,
     pub(crate) body: StartJobRequest,
+    /// Replaces the zone of the machine.
+    pub(crate) host_time_zone: Option<String>,
     ttl: Option<Duration>,
     note: Option<Result<Note, Refusal>>,
 }
@@ -58,7 +58,7 @@ impl<'a> Once<'a> {
         body: StartJobRequest,
     ) -> Self {
         let name = name.map_err(|why| Refusal::text("name", &why));
-        Once { client, name, body, ttl: None, note: None }
+        Once { client, name, body, host_time_zone: None, ttl: None, note: None }
     }
 
     /// A note for people who look at the lock, 1,024 bytes at most.
@@ -67,7 +67,8 @@ impl<'a> Once<'a> {
         self
     }
 
-    /// The time zone of the cron expression, such as `Europe/Berlin`. The default is UTC.
+    /// The time zone of the cron expression, such as `Europe/Berlin`. By default, a new job takes that of this
+    /// machine, and an existing job keeps its own.
     pub fn time_zone(mut self, name: &str) -> Self {
         self.body.time_zone = Some(name.to_owned());
         self
@@ -117,8 +118,8 @@ impl<'a> Once<'a> {
         self
     }
 
-    /// Begins a run if the job is due. End it with [`Grant::finish`]. Releasing or dropping the grant reports a
-    /// success, except during a panic.
+    /// Begins a run if the job is due. End it with [`Grant::finish`]. [`Grant::release`] reports a success. If the
+    /// grant is dropped, as by `?`, the run is recorded as stopped.
     pub async fn try_acquire(self) -> Result<Attempt, Error> {
         self.try_acquire_observed(|response| response.warning.into_iter().for_each(log_warning))
             .await
@@ -133,6 +134,7 @@ impl<'a> Once<'a> {
         self.try_acquire_with_notices(|notice| match notice {
             JobNotice::Response(response) => observe(*response),
             JobNotice::PlanWarning(text) | JobNotice::IgnoredOption(text) => log_warning(text),
+            JobNotice::TimeZone(_) => {}
         })
         .await
     }
@@ -152,15 +154,22 @@ impl<'a> Once<'a> {
         };
         let mut attempt = Attempt::of(join(client.start(|_| start), observed).await.0?)?;
         if let Attempt::Granted(grant) = &mut attempt {
-            grant.set_outcome(RunOutcome::Finished);
+            grant.set_outcome(RunOutcome::Stopped("dropped".to_owned()));
         }
         Ok(attempt)
     }
 
     /// Runs `work` if the job is due. If the lock is lost, `work` is dropped as by [`Grant::protect`]. The run is
-    /// recorded as stopped if `work` panics or is dropped, and otherwise as finished, even if `work` returns an error.
-    pub async fn run<T>(self, work: impl AsyncFnOnce(&Grant) -> T) -> Result<Turn<T>, RunError> {
-        self.run_and_report(work, |_| RunOutcome::Finished).await
+    /// recorded as stopped if `work` panics or is dropped, and otherwise as finished. Work that can fail or has a result
+    /// needs [`try_run`](Once::try_run):
+    ///
+    /// ```compile_fail,E0308
+    /// # async fn example(job: tenure::Once<'_>) {
+    /// let _ = job.run(async |_| std::fs::remove_file("report")).await;
+    /// # }
+    /// ```
+    pub async fn run(self, work: impl AsyncFnOnce(&Grant)) -> Result<Turn<()>, RunError> {
+        self.run_and_report(work, |()| RunOutcome::Finished).await
     }
 
     /// Like [`run`](Once::run), but the run is recorded as failed if `work` returns an error. Only the name of the
@@ -252,11 +261,14 @@ impl<'a> Once<'a> {
         body.host = Some(host);
         let lacks_zone = body.schedule.is_some() && body.time_zone.is_none();
         body.utc_offsets = if lacks_zone { body.utc_offsets.or_else(utc_offsets) } else { None };
+        let host_time_zone =
+            if lacks_zone { self.host_time_zone.or_else(host_time_zone) } else { None };
         let outer = nesting::outer_grants(body.under.and_then(|lease| client.work.find(lease)));
         let start = Start {
             client: Arc::clone(&**client),
             name: name.clone(),
             body,
+            host_time_zone,
             ttl: self.ttl,
             wait_end: None,
             notices,
@@ -273,11 +285,4 @@ impl<'a> Once<'a> {
 
 fn log_warning(warning: String) {
     logging::log(move || tracing::warn!(event = "job_warning", warning));
-}
-
-/// Seconds by which the local zone is ahead of UTC, now and in the other season.
-fn utc_offsets() -> Option<[i32; 2]> {
-    let (zone, now) = (TimeZone::try_system().ok()?, SystemTime::now());
-    let offset_at = |time: SystemTime| Some(zone.to_offset(time.try_into().ok()?).seconds());
-    Some([offset_at(now)?, offset_at(now + HALF_YEAR)?])
 }

@@ -68,5 +68,6 @@ pub fn is_compared(grant: &Grant) -> bool {
 pub fn on_host<'a>(mut once: Once<'a>, host: &str) -> Once<'a> {
     once.body.host = Some(Note::cleaned(host));
     once.body.utc_offsets = Some([0, 0]);
+    once.host_time_zone = Some("UTC".to_owned());
     once
 }

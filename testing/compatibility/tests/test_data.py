@@ -75,7 +75,7 @@ class Content:
         assert self._read(shell) == self._fields
         shell.output(f". ./{name}.grant; tenure renew {name}/held")
         shell.output(f"TENURE_API_KEY=$(cat {name}.key) tenure ls")
-        assert shell.output(f"tenure once {name}/job --every 1h -- echo ran") == ""
+        assert shell.output(f"tenure once {name}/job --every 1h -- echo ran || test $? = 1") == ""
         before, self._counters = self._counters, self._count(shell)
         assert all(now > then for now, then in zip(self._counters, before, strict=True))
 

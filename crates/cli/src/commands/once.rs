@@ -1,18 +1,22 @@
 //! `tenure once`: starts a scheduled job, for cron on many machines.
 
+mod other_run;
+
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use tenure::{Attempt, Grant, Held, JobNotice, Once, Tenure};
-use tenure_api::JobStart;
+use tenure_api::{JobOutcome, JobStart, SkipName};
+use tokio::time::Instant;
 
 use crate::acquire;
-use crate::arguments::{self, Global, Name};
+use crate::arguments::{self, Global, Name, WaitLimit};
 use crate::failure::{Exit, Failure};
 use crate::job_options::{self, JobOptions, describe_wait, with_flag_names};
 use crate::output::{self, Output, messages};
 use crate::supervised_command::{self, Signals, SupervisedJob};
+use other_run::Liveness;
 
 /// Run a command once per period, on any number of machines
 ///
@@ -20,7 +24,8 @@ use crate::supervised_command::{self, Signals, SupervisedJob};
 /// others are skipped (exit status 0, or -E), and print why on a terminal only. Warnings are always printed. To do
 /// without cron, use tenure schedule.
 ///
-/// A failed run counts, unless you give --retries. The results of all jobs: tenure jobs.
+/// A failed run counts, unless you give --retries: later starts in its period report the failure, and exit with 1. The
+/// results of all jobs: tenure jobs.
 ///
 /// With --schedule, TENURE_SCHEDULED_AT tells the command the time that the run is for: 2030-03-27T03:00:00+01:00.
 ///
@@ -28,7 +33,7 @@ use crate::supervised_command::{self, Signals, SupervisedJob};
 #[derive(Args, Debug)]
 #[command(
     override_usage = "tenure once NAME <--schedule CRON|--every DUR> [FLAGS] -- CMD [ARGS…]",
-    after_help = "Example, in the crontab of every machine:\n  0 3 * * *  tenure once nightly --schedule '0 3 * * *' --time-zone Europe/Berlin -- ./report",
+    after_help = "Example, in the crontab of every machine:\n  0 3 * * *  tenure once nightly --schedule '0 3 * * *' -- sh -c 'cd /app && ./report | gzip > report.gz'",
     group = ArgGroup::new("period").required(true).args(["schedule", "every"])
 )]
 pub(crate) struct OnceArgs {
@@ -37,7 +42,8 @@ pub(crate) struct OnceArgs {
     /// One run for each time of this cron expression: five fields, or six with seconds first
     #[arg(long, value_name = "CRON")]
     schedule: Option<String>,
-    /// The time zone in which your cron runs, such as Europe/Berlin [default: UTC]
+    /// The time zone in which your cron runs, such as Europe/Berlin [default: this machine's zone, but an existing job
+    /// keeps its zone]
     #[arg(long, value_name = "ZONE", conflicts_with = "every")]
     time_zone: Option<String>,
     /// Run once in each interval of this length. A start may be up to 10 % early
@@ -61,9 +67,9 @@ pub(crate) struct OnceArgs {
         help_heading = "Advanced"
     )]
     conflict: u8,
-    /// Exit status of a start that is skipped after a run without success [default: the same as -E]
-    #[arg(long, value_name = "CODE", help_heading = "Advanced")]
-    failed_exit_code: Option<u8>,
+    /// Exit status of a start that is skipped after a run without success
+    #[arg(long, value_name = "CODE", default_value_t = 1, help_heading = "Advanced")]
+    failed_exit_code: u8,
     /// The command and its arguments; they are not passed to a shell
     #[arg(last = true, required = true, value_name = "CMD")]
     command: Vec<OsString>,
@@ -71,17 +77,22 @@ pub(crate) struct OnceArgs {
 
 /// Runs the command; this process exits with its status.
 pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
+    job_options::refuse_shell_word(&arguments.command[0])?;
     let connection = job_options::connection("once", &arguments.command, global)?;
+    let connection =
+        connection.waiting(arguments.wait.map_or(WaitLimit::Unlimited, WaitLimit::AtMost));
     let act = async |tenure: &Tenure, signals: &mut Signals| {
-        let grant = tokio::select! {
+        let starting = connection.within_time_limit(arguments.start(tenure, connection.out()));
+        let (grant, zone) = tokio::select! {
             // A signal that has arrived before the command begins gives the turn back.
             biased;
             signal = signals.next_fatal() => return Err(Failure::silent(Exit::signalled(signal))),
-            started = arguments.start(tenure, connection.out()) => started?,
+            started = starting => started?,
         };
-        let zone = arguments.time_zone.as_deref().unwrap_or("UTC");
-        let job =
-            SupervisedJob { scheduled_at: job_options::scheduled_at(&grant, zone), repeats: false };
+        let job = SupervisedJob {
+            scheduled_at: job_options::scheduled_at(&grant, &zone),
+            repeats: false,
+        };
         let task = arguments.options.task(&arguments.command, &grant, job);
         supervised_command::run(tenure, grant, task, signals, connection.out()).await
     };
@@ -89,13 +100,17 @@ pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
 }
 
 impl OnceArgs {
-    async fn start(&self, tenure: &Tenure, out: &Output) -> Result<Grant, Failure> {
+    /// Returns the grant of the run, and the zone of its schedule.
+    async fn start(&self, tenure: &Tenure, out: &Output) -> Result<(Grant, String), Failure> {
         if !self.rerun {
             job_options::delay_if_program_is_missing(&self.command[0], out).await;
         }
         let print = |text: &str| output::print_message(&output::clean(&with_flag_names(text)));
         let (mut last, mut first_run_warning) = (JobStart::default(), None);
+        // A server that names no zone applies UTC.
+        let (mut zone, began) = ("UTC".to_owned(), Instant::now());
         let observe = |notice| match notice {
+            JobNotice::TimeZone(name) => zone = name,
             JobNotice::PlanWarning(_) if out.quiet => {}
             JobNotice::PlanWarning(text) if !self.explains(out) => first_run_warning = Some(text),
             JobNotice::PlanWarning(text) | JobNotice::IgnoredOption(text) => print(&text),
@@ -121,10 +136,47 @@ impl OnceArgs {
                     print(&text);
                 }
                 acquire::report_grant(&grant, out);
-                Ok(grant)
+                Ok((grant, zone))
             }
-            Attempt::Held(held) => Err(self.skip(last, &held, out)),
+            Attempt::Held(held) => {
+                self.check_other_run(tenure, &last, began, out).await?;
+                Err(self.skip(last, &held, out))
+            }
         }
+    }
+
+    /// Fails if the start is skipped for a run in progress that turns out to have no success.
+    async fn check_other_run(
+        &self,
+        tenure: &Tenure,
+        response: &JobStart,
+        began: Instant,
+        out: &Output,
+    ) -> Result<(), Failure> {
+        let (Some(SkipName::Running), [run]) = (response.reason, &response.holders[..]) else {
+            return Ok(());
+        };
+        let limit = self.wait.map_or(Duration::MAX, |wait| wait.saturating_sub(began.elapsed()));
+        let (name, liveness) = (self.name.clone().get(), other_run::liveness(run));
+        if liveness == Liveness::Alive || limit.is_zero() {
+            return Ok(());
+        }
+        if self.explains(out) || liveness == Liveness::ProcessGone && !out.quiet {
+            let longest = output::format_duration(limit.min(run.expires_in.get()));
+            output::print_message(&format!(
+                "{name} has a run that may have been killed; waiting up to {longest} to find out"
+            ));
+        }
+        let failure = tokio::time::timeout(limit, other_run::await_failure(tenure, &name, run));
+        let ending = match failure.await.unwrap_or(Ok(None))? {
+            None => return Ok(()),
+            Some(JobOutcome::Lost) => "ended without a report",
+            Some(JobOutcome::Stopped) => "was stopped",
+            Some(_) => "failed",
+        };
+        let text = format!("{name} is skipped, although its last run {ending}; --rerun repeats it");
+        output::print_message(&text);
+        Err(Failure::silent(Exit::Given(self.failed_exit_code)))
     }
 
     /// Skipping is the normal case, and cron sends mail for every output.
@@ -133,8 +185,8 @@ impl OnceArgs {
     }
 
     fn skip(&self, response: JobStart, held: &Held, out: &Output) -> Failure {
-        let after_failure = self.failed_exit_code.filter(|_| response.failed == Some(true));
-        let exit = Exit::Given(after_failure.unwrap_or(self.conflict));
+        let has_failed = response.failed == Some(true);
+        let exit = Exit::Given(if has_failed { self.failed_exit_code } else { self.conflict });
         // A server without jobs gives no reason, and no warning if the last run had a longer interval.
         let is_unexpected =
             response.message.is_none() && !out.quiet && Some(held.opens_in) > self.every;

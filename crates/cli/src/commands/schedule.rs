@@ -66,8 +66,8 @@ pub(crate) struct ScheduleArgs {
         help_heading = "Advanced"
     )]
     named: Option<String>,
-    /// Time zone of CRON, such as Europe/Berlin [default: this machine's zone, but an existing job with the same
-    /// expression keeps its zone]
+    /// Time zone of CRON, such as Europe/Berlin [default: this machine's zone, but an existing job keeps its
+    /// zone]
     #[arg(long, value_name = "ZONE")]
     time_zone: Option<String>,
     /// At SIGTERM, let a run finish, and record its exit status; a second signal stops it
@@ -89,7 +89,7 @@ pub(crate) fn run(arguments: ScheduleArgs, global: &Global) -> Result<(), Failur
     let ScheduleArgs { time_zone, finish_run, dry_run, options, command, .. } = arguments;
     let every = arguments::duration(&expression).ok();
     let host_time_zone =
-        (time_zone.is_none() && every.is_none()).then(local_time::zone_name).flatten();
+        (time_zone.is_none() && every.is_none()).then(tenure::host_time_zone).flatten();
     let times = match every {
         Some(every) => {
             check_interval(every, time_zone.as_deref()).map(|()| Times::Interval(every))?
@@ -166,13 +166,10 @@ fn check_run(command: &[OsString], options: &JobOptions) -> Result<(), Failure> 
     let Some(program) = command.first() else {
         return Err(Failure::usage(format!("no command to run: put it after --, as in {EXAMPLE}")));
     };
+    job_options::refuse_shell_word(program)?;
     if !watchdog::is_executable(program) {
         let shown = program.to_string_lossy();
-        let advice = if shown.contains([' ', '=']) || shown == "cd" {
-            " (for a shell line: -- sh -c 'LINE')"
-        } else {
-            ""
-        };
+        let advice = if shown.contains(' ') { " (for a shell line: -- sh -c 'LINE')" } else { "" };
         let exists = shown.contains('/') && std::path::Path::new(program).exists();
         let exit = Exit::Given(if exists { 126 } else { 127 });
         return Err(Failure::new(exit, format!("{shown} is missing or not executable{advice}")));

@@ -1,6 +1,7 @@
 //! `tenure once`, `tenure schedule` and `tenure jobs`.
 
 mod nights;
+mod restarts;
 mod schedule;
 
 use std::process::Command;
@@ -138,7 +139,7 @@ fn repeated_request_gives_one_rerun() {
 fn retries_are_bounded() {
     let server = Server::start();
     let start = |()| run(&mut once(&server, &["--every", "1d", "--retries", "1"], "exit 3")).code;
-    assert_eq!([(); 3].map(start), [3, 3, 0]);
+    assert_eq!([(); 3].map(start), [3, 3, 1]);
     assert_eq!(runs(&server), ["scheduled failed", "retry failed"]);
 }
 
@@ -230,14 +231,15 @@ fn start_is_skipped_with_a_warning_at_the_end_of_its_wait() {
 }
 
 #[test]
-fn skip_after_a_failure_warns_and_can_have_its_own_status() {
+fn skip_after_a_failure_says_so_and_fails() {
     let server = Server::start();
     let start =
         |flags: &[&str], script| run(&mut once(&server, &[&RARELY, flags].concat(), script));
     start(&[], "exit 3");
     let skipped = start(&["-q"], "true");
-    assert!(skipped.code == 0 && skipped.stderr.contains("--rerun"), "{}", skipped.stderr);
-    assert_eq!(start(&["-E", "7"], "true").code, 7);
+    assert!(skipped.code == 1 && skipped.stderr.contains("--rerun"), "{}", skipped.stderr);
+    assert_eq!(start(&["-E", "7"], "true").code, 1);
+    assert_eq!(start(&["--failed-exit-code", "0"], "true").code, 0);
     assert_eq!(start(&["-E", "7", "--failed-exit-code", "9"], "true").code, 9);
     start(&["--rerun"], "true");
     assert_eq!(start(&["-E", "7", "--failed-exit-code", "9"], "true").code, 7);
@@ -266,6 +268,58 @@ fn command_is_told_its_time_in_the_zone_of_the_job() {
     let time = told(&[&RARELY[..], &["--time-zone", "Asia/Tokyo"]].concat());
     assert_eq!(&time[4..], "-02-29T00:00:00+09:00\n");
     assert_eq!(told(&["--every", "1d", "--rerun"]), "unset\n");
+}
+
+#[test]
+fn new_job_takes_the_zone_of_its_machine_and_keeps_it() {
+    let site = nights::Site::new(vec![Server::start()]);
+    let server = &site.servers[0];
+    let start = |zone, date| {
+        site.set_date(date);
+        let flags = ["--schedule", "0 9,17 * * *"];
+        run(once(server, &flags, "echo $TENURE_SCHEDULED_AT").env("TZ", zone))
+    };
+    let nameless = start("CET-1", "03-28T13:00");
+    assert!(nameless.code == 64 && nameless.stderr.contains("--time-zone"), "{}", nameless.stderr);
+    assert_eq!(start("America/New_York", "03-28T13:00").stdout, "2030-03-28T09:00:00-04:00\n");
+    let in_utc = start("UTC", "03-28T17:00");
+    assert!(in_utc.stdout.is_empty() && in_utc.stderr.contains("New_York"), "{}", in_utc.stderr);
+    assert_eq!(start("CET-1", "03-28T21:00").stdout, "2030-03-28T17:00:00-04:00\n");
+    assert_eq!(job(server)["time_zone"], "America/New_York");
+}
+
+#[test]
+fn beginning_of_a_shell_line_is_refused_on_each_machine() {
+    let server = Server::start();
+    run(&mut once(&server, &RARELY, "true"));
+    for word in ["cd", "export", ".", "source", "KEY=secret"] {
+        for subcommand in ["once", "schedule"] {
+            let done =
+                run(&mut server.tenure([subcommand, "report", "--every=1d", "--", word, "/"]));
+            assert!(done.code == 64 && done.stderr.contains("sh -c"), "{word}: {}", done.stderr);
+            assert!(!done.stderr.contains("secret"), "{}", done.stderr);
+        }
+    }
+    assert_eq!(job(&server)["skipped"], 0);
+}
+
+#[test]
+fn missed_runs_leave_one_incident() {
+    for server in [Server::start(), Server::start_over("sqlite:locks.db")] {
+        let site = nights::Site::new(vec![server]);
+        let server = &site.servers[0];
+        for date in ["03-27T03:00", "03-28T23:00", "03-31T03:00", "03-31T03:01"] {
+            site.set_date(date);
+            run(&mut once(server, &["--schedule", "0 3 * * *", "--time-zone", "UTC"], "true"));
+        }
+        eventually("it is stored", || !server.stdout_of(&["incidents"]).is_empty());
+        let listed = server.stdout_of(&["incidents", "--kind", "job_missed"]);
+        assert!(
+            listed.starts_with("2030-03-31T03:00") && listed.ends_with("\tmissed 2 runs\n"),
+            "{listed}"
+        );
+        assert_eq!(listed.lines().count(), 1, "{listed}");
+    }
 }
 
 #[test]

@@ -57,7 +57,7 @@ impl Once<'_> {
     }
 
     /// Runs `work` if the job is due; see [`crate::Once::run`]. Long work should call [`Grant::stop_notice`] now and then.
-    pub fn run<T>(self, work: impl FnOnce(&Grant) -> T) -> Result<Turn<T>, RunError> {
+    pub fn run(self, work: impl FnOnce(&Grant)) -> Result<Turn<()>, RunError> {
         wait_for(self.inner.run(async |grant| work(grant)))
     }
 

@@ -20,7 +20,7 @@ use super::retry::rule::RetryRule;
 use super::retry::waiting::RetryState;
 use super::timeouts::HOLD_MAX;
 use super::{Client, Denied, Failure};
-use crate::error::Held;
+use crate::error::{Held, Refusal};
 use crate::run_outcome::RunOutcome;
 
 const NO_WAIT: Option<Duration> = Some(Duration::ZERO);
@@ -28,6 +28,7 @@ const NO_WAIT: Option<Duration> = Some(Duration::ZERO);
 const FALLBACK_TTL_MAX: Duration = Duration::from_secs(600);
 const NEEDS_JOBS: &str =
     "schedules, retries, reruns and hung runs (upgrade all servers to format version 6)";
+const NEEDS_ZONE: &str = "the time zone of this machine has no known name: set `time_zone`, for example to Europe/Berlin";
 /// Shortest time between the requests of a start that waits, in case the server does not hold them.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
@@ -38,6 +39,8 @@ pub enum JobNotice {
     PlanWarning(String),
     /// The server is too old for an option.
     IgnoredOption(String),
+    /// The zone that applies to the schedule.
+    TimeZone(String),
     /// A response to a start.
     Response(Box<JobStart>),
 }
@@ -48,6 +51,8 @@ pub(crate) struct Start {
     pub(crate) name: LockName,
     /// It lacks the session and the request ID.
     pub(crate) body: StartJobRequest,
+    /// The zone for a job that has none; `None` if it has no name.
+    pub(crate) host_time_zone: Option<String>,
     /// `None`: the one that the server proposes.
     pub(crate) ttl: Option<Duration>,
     /// The end of the caller's `wait`, once the first start is sent.
@@ -82,6 +87,7 @@ impl Start {
 
     async fn start_job(&mut self) -> Started {
         let mut plan = self.plan().await?;
+        self.choose_zone(&plan)?;
         let mut session = self.open_session(plan.ttl.get()).await?;
         // In the client's session it polls: a place in the queue would outlast a cancellation.
         plan.hold = plan.hold.filter(|_| self.client.run_sessions.has(&session.state));
@@ -109,6 +115,19 @@ impl Start {
             }
             self.client.runtime.sleep_until(next).await;
         }
+    }
+
+    /// Only a job without a zone gets that of this machine, so that machines in several zones share its runs.
+    fn choose_zone(&mut self, plan: &JobPlan) -> Result<(), Failure> {
+        if plan.needs_time_zone {
+            let nameless = || Failure::Refused(Refusal::field("time_zone", NEEDS_ZONE));
+            self.body.time_zone = Some(self.host_time_zone.clone().ok_or_else(nameless)?);
+            self.body.utc_offsets = None;
+        }
+        if let Some(zone) = self.body.time_zone.as_ref().or(plan.time_zone.as_ref()) {
+            self.notify(JobNotice::TimeZone(zone.clone()));
+        }
+        Ok(())
     }
 
     /// Leaves out the fields that the server would reject.

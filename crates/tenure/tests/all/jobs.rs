@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use tenure::api::JobOutcome;
 use tenure::{Attempt, Once, State, Tenure, Turn};
 use tokio::time::Instant;
 
@@ -61,6 +62,31 @@ async fn start_leaves_the_queue_at_its_limit_when_dropped_and_when_closed() {
         tokio::join!(job(&other).try_acquire(), close).0.unwrap_err();
         await_waiters(tenure, 0).await;
     }
+}
+
+#[tokio::test]
+async fn error_is_stored_by_the_name_of_its_type_unless_its_text_is_wanted() {
+    let World { tenure, .. } = &World::server().await;
+    let fail = async |_: &tenure::Grant| Err::<(), _>(std::io::Error::other("a secret"));
+    let _ran = tenure.once("type", MINUTE).try_run(fail).await.unwrap();
+    let _ran = tenure.once("text", MINUTE).try_run_with_detail(fail).await.unwrap();
+    for (name, detail) in [("type", std::any::type_name::<std::io::Error>()), ("text", "a secret")]
+    {
+        let run = tenure.admin().job(name).await.unwrap().runs.remove(0);
+        assert_eq!((run.outcome, run.detail.as_deref()), (JobOutcome::Failed, Some(detail)));
+    }
+}
+
+#[tokio::test]
+async fn run_whose_grant_is_dropped_is_no_success() {
+    let World { tenure, .. } = &World::server().await;
+    let begin = async |name| tenure.once(name, MINUTE).try_acquire().await.unwrap().granted();
+    drop(begin("dropped").await);
+    begin("released").await.unwrap().release().await.unwrap();
+    let outcome = async |name| tenure.admin().job(name).await.unwrap().runs[0].outcome;
+    wait_until(async || outcome("dropped").await != JobOutcome::Running).await;
+    assert_eq!(outcome("dropped").await, JobOutcome::Stopped);
+    assert_eq!(outcome("released").await, JobOutcome::Finished);
 }
 
 #[tokio::test]

@@ -67,8 +67,8 @@ fn threads_receive_changes_and_leaders() {
     runtime.block_on(broken).unwrap();
     assert_eq!(lead.wait_until_lost().token, lead.token());
     assert!(lead.check().is_err());
-    let ran = tenure.once("job", Duration::from_secs(60), || 7).unwrap();
-    assert!(matches!(ran, tenure::Turn::Ran(7)));
+    let ran = tenure.once("job", Duration::from_secs(60), || ()).unwrap();
+    assert!(matches!(ran, tenure::Turn::Ran(())));
 }
 
 #[test]

@@ -104,7 +104,7 @@ fn facts(job: &JobView) -> Vec<(&'static str, String)> {
 /// Empty, unless the schedule is in another time zone than this machine.
 fn time_in_zone_of_job(job: &JobView) -> String {
     let zone = job.schedule.as_ref().map(|_| job.time_zone.as_deref().unwrap_or("UTC"));
-    let Some(zone) = zone.filter(|zone| Some(*zone) != local_time::zone_name().as_deref()) else {
+    let Some(zone) = zone.filter(|zone| Some(*zone) != tenure::host_time_zone().as_deref()) else {
         return String::new();
     };
     let time = local_time::format_in(job.due_at.into(), &local_time::zone_named(zone), "%R");

@@ -110,7 +110,11 @@ impl Site {
         assert_eq!(failing.line(), "on");
         self.with_outage(|_| failing.write("\n"));
         assert_eq!(failing.end().code, 3);
-        self.expect_runs(&[("03-27T08:00", 0)]);
+        self.set_date("03-27T08:00");
+        for server in &self.servers {
+            let skipped = run(&mut once(server, &NIGHTLY, "echo ran"));
+            assert_eq!((skipped.code, skipped.stdout.as_str()), (1, ""), "{}", skipped.stderr);
+        }
         self.servers[1].stdout_of(&["break", "report", "--any", "--reason", "run it again"]);
         self.expect_runs(&[("03-27T23:00", 1)]);
         run(&mut once(&self.servers[0], &[&NIGHTLY[..], &["--rerun"]].concat(), "true"));

@@ -245,7 +245,7 @@ fn failed_once_is_not_repeated_until_an_operator_breaks_it() {
     let failed = task("7");
     assert_eq!((failed.code, failed.stdout.as_str()), (7, "ran\n"), "{}", failed.stderr);
     let skipped = task("0");
-    assert_eq!((skipped.code, skipped.stdout.as_str()), (0, ""), "{}", skipped.stderr);
+    assert_eq!((skipped.code, skipped.stdout.as_str()), (1, ""), "{}", skipped.stderr);
     let message = server.stdout_of(&["break", "nightly", "--any", "--reason", "run it again"]);
     assert!(message.starts_with("nightly: it was not held; its delay has ended"), "{message}");
     assert_eq!(task("0").stdout, "ran\n");

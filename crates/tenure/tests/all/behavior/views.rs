@@ -101,10 +101,10 @@ pub(crate) async fn followers_see_each_new_leader(world: World) {
 
 pub(crate) async fn a_task_runs_once_per_interval(world: World) {
     let hour = Duration::from_secs(3600);
-    let first = world.tenure.once("nightly", hour).note("ann").run(async |_| "done").await.unwrap();
-    assert!(matches!(first, Turn::Ran("done")), "{first:?}");
+    let first = world.tenure.once("nightly", hour).note("ann").run(async |_| ()).await.unwrap();
+    assert!(matches!(first, Turn::Ran(())), "{first:?}");
     let other = world.another().await;
-    let second = other.once("nightly", hour).run(async |_| "had it already").await.unwrap();
+    let second = other.once("nightly", hour).run(async |_| ()).await.unwrap();
     let Turn::Skipped(held) = second else { panic!("{second:?}") };
     assert!(held.opens_in > Duration::from_secs(3000), "{:?}", held.opens_in);
     assert!(held.opens_in <= hour.mul_f64(0.9), "{:?}", held.opens_in);
