@@ -297,6 +297,7 @@ impl Supervisor<'_> {
                     Some(FromWatchdog::Signalled(signal)) => return CommandEnd::Signalled(signal),
                     Some(FromWatchdog::Stopped(signal)) => self.handle_stop(signal),
                     Some(FromWatchdog::Terminated | FromWatchdog::Killed) => self.is_terminated = true,
+                    Some(FromWatchdog::Cleaning) => self.report_cleaning(),
                     Some(FromWatchdog::Left) => self.warn_of_survivors(),
                     Some(FromWatchdog::Started(_)) => {}
                     None => return self.handle_lost_watchdog(),
@@ -345,6 +346,11 @@ impl Supervisor<'_> {
     }
 
     /// Printed even with `--quiet`, because these processes run beside the next holder.
+    fn report_cleaning(&self) {
+        let text = "the command has failed; stopping its remaining processes";
+        output::print_message(&format!("{}: {text}", self.name));
+    }
+
     fn warn_of_survivors(&self) {
         output::print_message(&format!(
             "{}: PROCESSES OF THE COMMAND COULD NOT BE STOPPED (do they run as another user?)",

@@ -53,8 +53,8 @@ use unit_stop::UnitStop;
 
 /// How often the rest of a process group is checked once its leader is dead.
 const GROUP_CHECK_INTERVAL: Duration = Duration::from_millis(20);
-/// How long the processes of a failed command may end by themselves, as a `tee` does, or execute their program.
-const FAILURE_DELAY: Duration = Duration::from_millis(250);
+/// How long the processes of a failed command may end by themselves, as one that writes its log does.
+const FAILURE_DELAY: Duration = Duration::from_secs(2);
 /// Longest message of the wrapper.
 const LINE_BYTES_MAX: usize = 256;
 
@@ -150,7 +150,10 @@ impl WatchdogLoop {
         while let Some(act) = self.schedule.due(Boottime::now()) {
             match act {
                 KillStep::Terminate => {
-                    self.send_unless_ended(FromWatchdog::Terminated);
+                    match self.has_failed {
+                        true => self.send_message(FromWatchdog::Cleaning),
+                        false => self.send_unless_ended(FromWatchdog::Terminated),
+                    }
                     if !self.unit_stop.has_reached_all() {
                         self.signal_all(Signal::TERM);
                     }

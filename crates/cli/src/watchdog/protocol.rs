@@ -32,6 +32,8 @@ pub(crate) enum FromWatchdog {
     Terminated,
     /// The command was ended because its time is up.
     Killed,
+    /// The command has failed, and its remaining processes get SIGTERM.
+    Cleaning,
     /// Something that the command left behind runs on, though it was to be ended.
     Left,
     /// The command has ended: its own status.
@@ -60,6 +62,7 @@ impl fmt::Display for FromWatchdog {
             FromWatchdog::Stopped(signal) => write!(f, "stopped {signal}"),
             FromWatchdog::Terminated => f.write_str("terminated"),
             FromWatchdog::Killed => f.write_str("killed"),
+            FromWatchdog::Cleaning => f.write_str("cleaning"),
             FromWatchdog::Left => f.write_str("left"),
             FromWatchdog::Exited(status) => write!(f, "exited {status}"),
             FromWatchdog::Signalled(signal) => write!(f, "signalled {signal}"),
@@ -96,6 +99,7 @@ impl FromStr for FromWatchdog {
             Some("stopped") => FromWatchdog::Stopped(number(&mut words)?),
             Some("terminated") => FromWatchdog::Terminated,
             Some("killed") => FromWatchdog::Killed,
+            Some("cleaning") => FromWatchdog::Cleaning,
             Some("left") => FromWatchdog::Left,
             Some("exited") => FromWatchdog::Exited(number(&mut words)?),
             Some("signalled") => FromWatchdog::Signalled(number(&mut words)?),
@@ -126,6 +130,7 @@ mod tests {
             FromWatchdog::Stopped(20),
             FromWatchdog::Terminated,
             FromWatchdog::Killed,
+            FromWatchdog::Cleaning,
             FromWatchdog::Left,
             FromWatchdog::Exited(7),
             FromWatchdog::Signalled(9),

@@ -135,6 +135,15 @@ fn failed_command_leaves_only_detached_processes() {
     let running = Vec::from_iter(ids.iter().copied().map(is_running));
     ids.into_iter().filter(|id| is_running(*id)).for_each(|id| kill(id, Signal::KILL));
     assert_eq!((done.code, running), (3, vec![false, false, false, true]), "{}", done.stderr);
+    assert!(done.stderr.contains("stopping its remaining processes"), "{}", done.stderr);
+}
+
+#[test]
+fn failed_command_can_finish_its_log() {
+    let server = Server::start();
+    let script = "exec > >(sleep 0.5; cat); echo FATAL; exit 3";
+    let done = run(&mut server.tenure(["lock", "deploy", "--", "bash", "-c", script]));
+    assert_eq!((done.code, &*done.stdout, &*done.stderr), (3, "FATAL\n", ""));
 }
 
 /// The test is the service manager, and signals all processes of a unit.
