@@ -44,8 +44,6 @@ pub(crate) struct AcquireOptions {
     pub(crate) request_id: Option<RequestId>,
     /// The exit status if the lock is not acquired.
     pub(crate) conflict: Exit,
-    /// Without a server, a wait can be too short for the TTL of a killed holder.
-    pub(crate) has_server: bool,
 }
 
 impl Default for AcquireOptions {
@@ -59,7 +57,6 @@ impl Default for AcquireOptions {
             owner_label: None,
             request_id: None,
             conflict: Exit::No,
-            has_server: true,
         }
     }
 }
@@ -270,7 +267,7 @@ fn conflict_failure(names: &[LockName], held: &Held, options: &AcquireOptions) -
     let first = held.blocked_by.first().unwrap_or(&names[0]);
     Failure::new(
         options.conflict,
-        format!("{}: {why} ({})", describe_missing(names, options.mode), advice(first, options)),
+        format!("{}: {why} ({})", describe_missing(names, options.mode), advice(first)),
     )
 }
 
@@ -307,12 +304,8 @@ fn describe_missing(names: &[LockName], mode: Mode) -> String {
     if mode.any { format!("none of {all} acquired") } else { format!("{all} not acquired") }
 }
 
-fn advice(name: &LockName, options: &AcquireOptions) -> String {
-    let see_why = format!("see: tenure why {}", shell_word(name.as_str()));
-    if options.has_server || options.wait == WaitLimit::None {
-        return see_why;
-    }
-    format!("{see_why}; without a server, the TTL of a killed holder passes only during waits")
+fn advice(name: &LockName) -> String {
+    format!("see: tenure why {}", shell_word(name.as_str()))
 }
 
 /// Why the locks were not acquired, with the exit status.
@@ -324,10 +317,7 @@ fn not_acquired(names: &[LockName], error: AcquireError, options: &AcquireOption
             let waited = output::format_duration(held.waited);
             let first = held.blocked_by.first().unwrap_or(&names[0]);
             let why = describe_holders(&held, options.mode);
-            Failure::new(
-                conflict,
-                format!("{missing} in {waited}: {why} ({})", advice(first, options)),
-            )
+            Failure::new(conflict, format!("{missing} in {waited}: {why} ({})", advice(first)))
         }
         AcquireError::Deadlock(cycle) => Failure::new(
             conflict,

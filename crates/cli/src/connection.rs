@@ -151,9 +151,16 @@ impl Connection {
         &self,
         calls: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        if self.wait == WaitLimit::Unlimited {
-            return calls.await;
+        match self.wait {
+            WaitLimit::Unlimited => calls.await,
+            WaitLimit::None | WaitLimit::AtMost(_) => self.until_late_outage(calls).await,
         }
+    }
+
+    async fn until_late_outage<T>(
+        &self,
+        calls: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
         // A little later than a first call gives up, whose error says more.
         let limit = self
             .limited_wait()
@@ -291,9 +298,9 @@ impl Connection {
         }
     }
 
-    /// A client; its first request opens the connection.
+    /// A client whose backend has answered within the command's time.
     pub(crate) async fn connect(&self) -> Result<Tenure, Failure> {
-        Ok(self.client(self.url()).connect().await?)
+        self.until_late_outage(async { Ok(self.client(self.url()).connect().await?) }).await
     }
 
     /// A client for another URL.

@@ -302,6 +302,11 @@ impl Grant {
         self.inner.name()
     }
 
+    /// See [`crate::Grant::full_name`].
+    pub fn full_name(&self) -> &LockName {
+        self.inner.full_name()
+    }
+
     /// The fencing token, for the guarded resource.
     pub fn token(&self) -> Token {
         self.inner.token()

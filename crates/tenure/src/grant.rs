@@ -60,6 +60,7 @@ pub enum State {
 #[must_use = "dropping a grant releases it in the background"]
 pub struct Grant {
     name: LockName,
+    full_name: LockName,
     tokens: BTreeMap<LockName, Token>,
     owner: OwnerText,
     request: RequestId,
@@ -136,6 +137,7 @@ impl Grant {
                 "the server granted a lock, but sent no lease or another lock's name".into(),
             ));
         };
+        let full_name = client.namespace.full(&name).map_err(Failure::Refused)?;
         let lease = match &session {
             Some(session) => session.lease.clone(),
             None => SharedLease::new(
@@ -173,6 +175,7 @@ impl Grant {
         let (owner, request, run) = (answer.owner, answer.request_id, options.run);
         Ok(Grant {
             name,
+            full_name,
             tokens,
             owner,
             request,
@@ -187,6 +190,11 @@ impl Grant {
     /// The lock; of several the one named first.
     pub fn name(&self) -> &LockName {
         &self.name
+    }
+
+    /// The name with the prefix of the URL, which is the same for all clients. Give this one to a guard.
+    pub fn full_name(&self) -> &LockName {
+        &self.full_name
     }
 
     /// The fencing token for the guarded resource. It is higher than those of all earlier grants of the lock.

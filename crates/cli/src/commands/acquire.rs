@@ -58,7 +58,7 @@ pub(crate) fn run(arguments: AcquireArgs, global: &Global) -> Result<(), Failure
             "--any needs --export or --json, because a lease alone does not tell which lock was taken",
         ));
     }
-    let mut options = AcquireOptions {
+    let options = AcquireOptions {
         mode: arguments.mode,
         wait: arguments.waiting.limit(),
         note: arguments.note.unwrap_or_else(parent_process::note),
@@ -75,7 +75,6 @@ pub(crate) fn run(arguments: AcquireArgs, global: &Global) -> Result<(), Failure
     }
     // A wait uses a session, and the API key may allow no longer TTL than that of the lock.
     let connection = Connection::new(global)?.session_ttl(arguments.ttl.min(SESSION_TTL_DEFAULT));
-    options.has_server = connection.uses_server();
     connection.session_note(options.note.clone()).waiting(options.wait).run(async |connection| {
         let (ttl, out) = (arguments.ttl, connection.out());
         let show = |tenure: &Tenure, grant: &ApiGrant| match (&options.request_id, &grant.name) {

@@ -45,7 +45,7 @@ pub(crate) enum ClusterCommand {
 pub(crate) enum Members {
     /// Show the members, the leader, the replication lag and the versions
     ///
-    /// Exit status 69: the cluster has no leader.
+    /// Exit status 69: the cluster has no leader, or most of its nodes are down.
     #[command(after_help = "Example:\n  tenure cluster status")]
     Status,
     /// Add a running node that has no data, or one that has lost its data
@@ -115,7 +115,7 @@ fn run_members(members: Members, global: &Global) -> Result<(), Failure> {
 async fn show_status(connection: &Connection, status: &ClusterStatus) -> Result<(), Failure> {
     let (out, cluster) = (connection.out(), &status.cluster);
     if out.json { out.json(status) } else { members::show_status(status, out) }?;
-    if cluster.leader.is_some() {
+    if members::has_working_leader(cluster) {
         return Ok(());
     }
     // The server knows why there is no leader: which nodes are down, and how many are needed.
@@ -125,7 +125,7 @@ async fn show_status(connection: &Connection, status: &ClusterStatus) -> Result<
         Ok(_) if cluster.members.len() < 2 => return Ok(()),
         Err(NotReady::Reported(why)) => why,
         Ok(_) | Err(NotReady::NoAnswer(_)) => {
-            "the node that has answered knows no leader".to_owned()
+            "the node that has answered knows no leader with a majority".to_owned()
         }
     };
     Err(Failure::new(Exit::Unavailable, why))

@@ -103,7 +103,6 @@ pub(crate) fn run(arguments: LockArgs, global: &Global) -> Result<(), Failure> {
         note,
         lock_delay: arguments.lock_delay,
         conflict: Exit::Given(arguments.conflict),
-        has_server: connection.uses_server(),
         ..AcquireOptions::default()
     };
     let names = arguments.names.all(arguments.mode)?;

@@ -83,7 +83,7 @@ fn report_cancellation(
     let freed = messages::join_names(freed.map(|(name, _)| name));
     let result = results.into_iter().max_by_key(|it| (it.released, it.cancelled));
     let result = result.expect("an ID requires a name");
-    if !out.quiet && !result.released {
+    if !out.quiet && result.cancelled && !result.released {
         output::print_message(
             "nothing was released: this API key holds no lock of this name with this request ID",
         );

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use rustix::process::Signal;
 use tenure_test_databases::postgres::Postgres;
 
 use crate::server::{Process, Server, run};
@@ -53,6 +54,17 @@ fn time_limits_do_not_add_up() {
         let (done, took) = (command.end(), began.elapsed().as_secs());
         assert!(done.code == 69 && (6..11).contains(&took), "{line}: {took} s, {}", done.stderr);
     }
+}
+
+#[test]
+fn silent_server_is_given_up_at_the_time_limit() {
+    let server = Server::start();
+    server.signal(Signal::STOP);
+    let began = Instant::now();
+    let done = run(&mut server.tenure(["lock", "a", "--connect-timeout=1s", "--", "true"]));
+    server.signal(Signal::CONT);
+    // One request has 6 s.
+    assert!(done.code == 69 && began.elapsed().as_secs() < 6, "{}", done.stderr);
 }
 
 #[test]

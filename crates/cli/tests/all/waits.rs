@@ -196,8 +196,11 @@ fn release_says_what_it_has_freed() {
         server.stdout_of(&["acquire", "a", "--request-id=pipeline-2"]);
         let release = || run(&mut tenure(&server, "release a --request-id=pipeline-2"));
         let [first, second] = [release(), release()];
-        assert_eq!((first.stderr.as_str(), second.code, &second.stdout), ("", 0, &first.stdout));
-        assert!(second.stderr.contains("frees nothing"), "{}", second.stderr);
+        assert_eq!(
+            (&*first.stdout, &*first.stderr),
+            ("request cancelled and lock released (a)\n", "")
+        );
+        assert_eq!((second.code, &*second.stdout), (0, "there was nothing to release\n"));
         let lease = server.stdout_of(&["acquire", "x", "y", "z"]);
         let several = run(tenure(&server, "release --lease").arg(lease.trim()));
         assert!(several.stdout.starts_with("released, held for"), "{}", several.stdout);
@@ -223,15 +226,4 @@ fn plain_lock_is_called_plain_without_a_wait_too() {
     server.stdout_of(&["acquire", "a"]);
     let done = run(&mut tenure(&server, "lock -n a --permits 2 -- true"));
     assert!(done.code == 64 && done.stderr.contains("as a plain lock"), "{}", done.stderr);
-}
-
-#[test]
-fn refusal_without_a_server_says_how_to_free_the_lock() {
-    let server = Server::start();
-    for (url, has_advice) in [(server.url.as_str(), false), ("sqlite:locks.db", true)] {
-        let command = |line| run(tenure(&server, line).env("TENURE_URL", url));
-        assert_eq!(command("acquire a").code, 0);
-        let done = command("lock -n a -- true");
-        assert_eq!((done.code, done.stderr.contains("--wait")), (1, has_advice), "{}", done.stderr);
-    }
 }

@@ -13,6 +13,7 @@ const DOWN_AFTER: Duration = Duration::from_secs(3);
 const LAG_MAX: u64 = 1_000;
 /// The role of a server over a database, which has no cluster.
 const SERVER_ROLE: &str = "server";
+const LEARNER_ROLE: &str = "learner";
 const HEADING: [&str; 6] = ["NODE", "PEER", "ROLE", "MATCH", "LAG", "SEEN"];
 
 /// Prints the members.
@@ -61,6 +62,12 @@ pub(crate) fn problems(status: &ClusterStatus) -> Vec<String> {
         nodes("too old", &|member| status.is_too_old(member.id)),
     ];
     problems.into_iter().flatten().collect()
+}
+
+/// A leader that has lost its majority takes some seconds to step down.
+pub(super) fn has_working_leader(cluster: &Cluster) -> bool {
+    let voters = || cluster.members.iter().filter(|member| member.role != LEARNER_ROLE);
+    cluster.leader.is_some() && voters().filter(|it| is_down(it)).count() * 2 < voters().count()
 }
 
 fn is_down(member: &Member) -> bool {

@@ -52,13 +52,13 @@ pub(super) fn is_data_relative(flags: &Overrides) -> bool {
 fn default_data() -> Result<PathBuf, ConfigError> {
     let why = if Path::new(EARLIER_DATA).exists() {
         format!(
-            "is missing, and {EARLIER_DATA} exists, whose locks the default directory lacks: set --data or \
-             TENURE_DATA to the full path of the data"
+            "is not set, but {EARLIER_DATA} exists, and the default directory does not have its locks: set \
+             --data or TENURE_DATA to its full path"
         )
     } else if let Some(state) = state_directory() {
         return Ok(state.join("tenure"));
     } else {
-        "is missing, and this account has no home directory: set --data or TENURE_DATA".to_owned()
+        "is not set, and this account has no home directory: set --data or TENURE_DATA".to_owned()
     };
     Err(value("data", why))
 }
