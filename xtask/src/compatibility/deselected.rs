@@ -7,22 +7,35 @@ pub(super) const REFUSED_PREFIX: &str = r#"/TENURE_URL.*?prefix=.*, \("?prefix="
 /// A script for `sed`. A Rust test counts the connections of 50 acquires, which share one call unless they may not wait.
 pub(super) const UNSHARED_ACQUIRES: &str = r#"/one.lock.*"b\/{lock}"/s/\.acquire/.try_acquire/"#;
 
+/// A script for `sed`. Two Rust tests return a value from the `run` of a job, which takes only work without a result.
+pub(super) const RESULTS_OF_RUNS: &str =
+    r#"/\.once(\|Turn::Ran/{s/"done"\|"had it already"/()/;s/|| 7)/|| ())/;s/Ran(7)/Ran(())/}"#;
+
 /// A shell script. The harness of 0.5.0 and earlier can copy a node's files before SIGSTOP has stopped all its threads.
 pub(super) const AWAIT_STOP: &str = "find testing -name cluster.py -exec sed -i \
     's/self.process.send_signal(signal.SIGSTOP)/&; os.waitid(os.P_PID, self.process.pid, os.WSTOPPED | os.WNOWAIT)/' {} +";
 
-/// Python tests that expect a secret to leave its place: a file's key at another server, or an exception's text as a reason.
-pub(super) const LEAKING_PYTHON_TESTS: [&str; 2] = [
+/// Python tests of behaviour that 0.8.0 has changed: see CHANGELOG.md.
+pub(super) const OUTDATED_PYTHON_TESTS: &[&str] = &[
+    // A file's key at another server, and an exception's text as a reason.
     "tests/test_settings.py::test_caller_comes_before_variables_and_files",
     "tests/test_tables.py::test_failed_operation_leaves_its_reason",
+    // UTC for a new job, and the key in the working directory.
+    "tests/test_starts.py::test_missing_zone[Europe/London-None-True]",
+    "tests/test_dropped_privileges.py::test_missing_key_is_reported_with_the_skipped_files[tenure-data/",
+    // A row lock keeps the user's `synchronous_commit`.
+    "tests/test_rowlock_standby.py::test_interrupted_wait_locks_nothing",
 ];
 
-/// A pattern for the Go tests that expect the text of a job's error at the server.
-pub(super) const LEAKING_GO_TESTS: &str =
-    "^TestScheduledJobIsRetriedSkippedAndRerun$|^TestLongPasswordInAnErrorIsNotStored$";
+/// A pattern for the Go tests that expect the text of a job's error at the server, or no zone for a new job.
+pub(super) const OUTDATED_GO_TESTS: &str = "^TestScheduledJobIsRetriedSkippedAndRerun$|\
+    ^TestLongPasswordInAnErrorIsNotStored$|^TestStartHasItsLatenessAndWithoutAZoneTheOffsets$";
 
-/// A script for `sed -E`. It skips the TypeScript tests that expect the same.
-pub(super) const LEAKING_TYPESCRIPT_TESTS: &str = r#"/^test\("(start and finish are repeated|failure is stored without a long password)/s/test/test.skip/"#;
+/// A script for `sed -E`. It skips the TypeScript tests that expect the same, or an earlier example of fencing.
+pub(super) const OUTDATED_TYPESCRIPT_TESTS: &str = concat!(
+    r#"/^test\("(start and finish are repeated|failure is stored without a long password|"#,
+    "start has its lateness|example rejects a late write)/s/test/test.skip/"
+);
 
 /// Python tests of the early build that do not apply, each with the reason.
 pub(super) const EARLY_PYTHON_TESTS: &[(&str, &str)] = &[

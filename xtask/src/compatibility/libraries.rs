@@ -6,8 +6,8 @@ use std::process::Command;
 
 use super::baseline::{Baseline, EARLY_BUILD, RELEASE, read};
 use super::deselected::{
-    EARLY_PYTHON_TESTS, LEAKING_GO_TESTS, LEAKING_PYTHON_TESTS, LEAKING_TYPESCRIPT_TESTS,
-    REFUSED_PREFIX, UNSHARED_ACQUIRES,
+    EARLY_PYTHON_TESTS, OUTDATED_GO_TESTS, OUTDATED_PYTHON_TESTS, OUTDATED_TYPESCRIPT_TESTS,
+    REFUSED_PREFIX, RESULTS_OF_RUNS, UNSHARED_ACQUIRES,
 };
 use super::{Extent, install_suite};
 use crate::step::{
@@ -58,14 +58,15 @@ pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<Pat
         let old = source.join(library.directory);
         remove.arg(&old).env("GOFLAGS", "-buildvcs=false");
         run_command(remove)?;
-        find(&old, &["-name", "*.rs", "-exec", "sed", "-i", UNSHARED_ACQUIRES, "{}", "+"]).map(drop)
+        let script = format!("{UNSHARED_ACQUIRES}\n{RESULTS_OF_RUNS}");
+        find(&old, &["-name", "*.rs", "-exec", "sed", "-i", &script, "{}", "+"]).map(drop)
     })
 }
 
 pub(super) fn test_python(baseline: &Baseline, extent: Extent) -> Outcome {
     let package = with_present_library(baseline, &PYTHON)?;
     let mut pytest = install_suite(baseline)?.module(&["pytest"]);
-    pytest.args(LEAKING_PYTHON_TESTS.map(|test| format!("--deselect={test}")));
+    pytest.args(OUTDATED_PYTHON_TESTS.iter().map(|test| format!("--deselect={test}")));
     if extent == Extent::Quick {
         pytest.args(SLOW_PYTHON_TESTS.map(|name| format!("--ignore-glob=*/test_{name}.py")));
         pytest.args(["--numprocesses=6", "-k", "not ten_thousand"]);
@@ -86,7 +87,7 @@ pub(super) fn test_go(baseline: &Baseline, extent: Extent) -> Outcome {
     go.args(["test", "-vet=off", "-count=1", "-parallel=8"]).env("GOFLAGS", "-buildvcs=false");
     // The tests of the page install the module.
     let slow = if extent == Extent::Quick { "|^TestPage" } else { "" };
-    go.arg(format!("-skip={LEAKING_GO_TESTS}{slow}"));
+    go.arg(format!("-skip={OUTDATED_GO_TESTS}{slow}"));
     go.args([".", "./tenuretest"]);
     run_in(&with_present_library(baseline, &GO)?, go)
 }
@@ -94,8 +95,7 @@ pub(super) fn test_go(baseline: &Baseline, extent: Extent) -> Outcome {
 /// Also checks the types of the old tests against the present declarations.
 pub(super) fn test_typescript(baseline: &Baseline, extent: Extent) -> Outcome {
     let package = with_present_library(baseline, &TYPESCRIPT)?;
-    let skip =
-        ["-name", "jobs.test.ts", "-exec", "sed", "-Ei", LEAKING_TYPESCRIPT_TESTS, "{}", "+"];
+    let skip = ["-name", "*.test.ts", "-exec", "sed", "-Ei", OUTDATED_TYPESCRIPT_TESTS, "{}", "+"];
     find(&package, &skip)?;
     if extent == Extent::Quick {
         // It installs the package.
