@@ -87,7 +87,12 @@ export class Server {
     assert(process.env.TENURE_BIN, "set TENURE_BIN, or run `cargo xtask dashboard`");
     const peerSecret = this.#arguments.includes("--peers") ? KEY.repeat(2) : undefined;
     // An empty configuration, instead of that of an installed service.
-    const env = { TENURE_CONFIG: "/dev/null", TENURE_DATA: "data", TENURE_API_KEY: KEY, TENURE_PEER_SECRET: peerSecret };
+    const env = {
+      TENURE_CONFIG: "/dev/null",
+      TENURE_DATA: "data",
+      TENURE_API_KEY: KEY,
+      TENURE_PEER_SECRET: peerSecret,
+    };
     this.output = "";
     this.#process = spawn(process.env.TENURE_BIN, this.#arguments, { cwd: this.#directory, env });
     for (const stream of [this.#process.stdout, this.#process.stderr]) {
