@@ -350,6 +350,11 @@ impl Checker {
         self.state.lock().requests.submitted(owner, key, locks);
     }
 
+    /// A server has noticed that the clients of these waiters are disconnected.
+    pub(crate) fn disconnected(&self, owners: impl Iterator<Item = String>) {
+        self.state.lock().disconnected.extend(owners);
+    }
+
     /// An engine returned an error for a request.
     pub fn unanswered(&self, owner: &str, error: SubmitError) {
         self.count_unanswered(error);

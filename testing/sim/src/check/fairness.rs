@@ -1,5 +1,7 @@
 //! Checks each committed record of a lock, alone and against the previous one (G1, G5).
 
+use std::collections::BTreeSet;
+
 use tenure_core::{Action, Owner};
 
 use super::belief::fits;
@@ -32,8 +34,13 @@ pub(super) fn could_be_granted(record: &LockRecord) -> bool {
 
 /// Checks that waiters keep their order, that no connected waiter is overtaken, and that new waiters go to the end
 /// (G5). A request that left the queue in this write, or was granted and released in it, counts as new if it is queued
-/// again.
-pub(super) fn queue_is_kept(name: &str, before: &LockRecord, after: &LockRecord) -> Finding {
+/// again. A waiter in `disconnected` may have been absent within this write, which can also contain its return.
+pub(super) fn queue_is_kept(
+    name: &str,
+    before: &LockRecord,
+    after: &LockRecord,
+    disconnected: &BTreeSet<String>,
+) -> Finding {
     let has_left = |owner: &Owner| {
         let mut own = after.changes.iter().filter(|change| change.owner.as_ref() == Some(owner));
         own.any(|change| matches!(change.action, Action::Left | Action::Released))
@@ -52,6 +59,7 @@ pub(super) fn queue_is_kept(name: &str, before: &LockRecord, after: &LockRecord)
     }
     let was_there = |place: &usize| before.queue.get(*place).is_some_and(|waiter| !waiter.absent);
     let left = after.queue.iter().zip(&places);
+    let left = left.filter(|(waiter, _)| !disconnected.contains(waiter.owner.as_str()));
     let mut left = left.filter(|(waiter, place)| !waiter.absent && was_there(place));
     let Some((first, first_left)) = left.next() else { return Ok(()) };
     let held = |owner: &Owner| before.holders.iter().any(|holder| holder.owner == *owner);

@@ -1,6 +1,6 @@
 //! What the checker knows, and the checks of each commit.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::{Action, Owner, SessionEnd, SessionId, Token};
 
@@ -44,6 +44,8 @@ pub(super) struct CheckerState {
     pub(super) redis_keys: Option<RedisKeys>,
     /// By lock and token of a transferred grant: the owner that requested it.
     original_owners: BTreeMap<(String, Token), Owner>,
+    /// The owners of waiters whose last disconnect no record has shown.
+    pub(super) disconnected: BTreeSet<String>,
     /// Whether a request for several locks gets all of them in one write.
     pub(super) all_at_once: bool,
     pub(super) loses_writes: bool,
@@ -65,7 +67,10 @@ impl CheckerState {
             self.check_workload(name, &record, now)?;
             // The delay of an earlier client's run holds back waiters, but no start. It may begin in this write.
             if !(self.jobs.is_some() && (before.is_shut || record.is_shut)) {
-                fairness::queue_is_kept(name, &before, &record)?;
+                fairness::queue_is_kept(name, &before, &record, &self.disconnected)?;
+            }
+            for waiter in record.queue.iter().filter(|waiter| waiter.absent) {
+                self.disconnected.remove(waiter.owner.as_str());
             }
             if !self.waits_for_all(&record) {
                 fairness::no_lock_is_left_free(name, &record)?;

@@ -131,6 +131,9 @@ impl Host for RequestHost {
                 let since = granted.waited.saturating_sub(*waited);
                 self.report_grant(granted.owner.as_str(), granted, since);
             }
+            CountedEvent::WaitAbandoned(_) => {
+                self.deployment.checker.disconnected(queued.into_keys())
+            }
             // Only nested locks have deadlocks, and their requests have one acquire each.
             CountedEvent::NotGranted(_, refusal @ Refusal::Deadlock(_)) => {
                 let Some((owner, waited)) = queued.first_key_value() else { return };
