@@ -174,7 +174,9 @@ impl Http1Connection {
 
     async fn send(&mut self, response: Response<Body>) -> io::Result<()> {
         let (head, mut body) = response.into_parts();
-        let length = body.size_hint().exact();
+        // A response with a stated length must not be sent in chunks (RFC 9112, section 6.2).
+        let stated = || head.headers.get(header::CONTENT_LENGTH)?.to_str().ok()?.parse().ok();
+        let length = body.size_hint().exact().or_else(stated);
         let mut unsent = response_head::encode(&head, length);
         while !body.is_end_stream() {
             let frame = match body.frame().now_or_never() {
