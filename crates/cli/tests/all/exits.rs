@@ -310,7 +310,6 @@ fn empty_variable_counts_as_unset() {
         "LOCK",
         "LEASE",
         "DATA",
-        "STORE",
         "CONNECT_TIMEOUT",
         "CA",
         "CERT",
