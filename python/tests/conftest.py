@@ -124,6 +124,15 @@ class Script:
         status = Path(f"/proc/{self.process.pid}/stat").read_text()
         return status.rpartition(")")[2].split()[0] == "S"
 
+    def is_idle(self) -> bool:
+        """Whether all of its threads wait in a system call."""
+        try:
+            statuses = [path.read_text() for path in Path(f"/proc/{self.process.pid}/task").glob("*/stat")]
+        except OSError:
+            # A thread has just ended.
+            return False
+        return all(status.rpartition(")")[2].split()[0] == "S" for status in statuses)
+
     def end(self) -> tuple[int, str]:
         """Waits until it ends. Returns its status, and what it has printed since."""
         output, errors = self.process.communicate(timeout=SOON)

@@ -11,7 +11,7 @@ from concurrent.futures import ProcessPoolExecutor
 from pathlib import Path
 
 import pytest
-from conftest import KEY, SOON, Script
+from conftest import KEY, SOON, Script, eventually
 
 import tenure
 from tenure import aio
@@ -31,6 +31,7 @@ def test_forked_process_does_not_hold_the_lock(run: Callable[..., Script]) -> No
         try:
             with locks.lock("a") as grant:
                 grant.on_lost(told.append)
+                input("holds\\n")
                 child = os.fork()
                 if child:
                     assert os.waitpid(child, 0)[1] == 0
@@ -48,6 +49,10 @@ def test_forked_process_does_not_hold_the_lock(run: Callable[..., Script]) -> No
         """,
         PYTHONWARNINGS="ignore",
     )
+    assert script.line() == "holds"
+    # The child cannot know of a socket that another thread is creating at the moment of the fork.
+    eventually(script.is_idle)
+    script.tell()
     printed = [script.line() for _ in range(5)]
     assert printed == [
         "sockets of the parent: 0",
