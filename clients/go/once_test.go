@@ -69,12 +69,14 @@ func TestFailedRunOfOnceCountsAlsoForTheCommandLine(t *testing.T) {
 	expect(t, hasRun && errors.Is(err, failure), true)
 	expect(t, must(c.Once(background, "a", time.Hour, job)), false)
 
-	once := func(name string) string {
+	once := func(name string, status int) string {
 		command := exec.Command(program, "once", name, "--every=1h", "--", "echo", "ran")
 		command.Env = append(os.Environ(), "TENURE_URL="+s.url)
-		return string(must(command.Output()))
+		output, _ := command.Output()
+		expect(t, command.ProcessState.ExitCode(), status)
+		return string(output)
 	}
-	expect(t, once("a")+once("b"), "ran\n")
+	expect(t, once("a", 1)+once("b", 0), "ran\n")
 	expect(t, must(c.Once(background, "b", time.Hour, job)), false)
 }
 

@@ -27,11 +27,13 @@ pub(super) const OUTDATED_PYTHON_TESTS: &[&str] = &[
     "tests/test_rowlock_standby.py::test_interrupted_wait_locks_nothing",
 ];
 
-/// A pattern for the Go tests that expect the text of a job's error at the server, or no zone for a new job.
+/// A pattern for the Go tests that expect the text of a job's error at the server, no zone for a new job, or status
+/// 0 from `tenure once` after a failed run.
 pub(super) const OUTDATED_GO_TESTS: &str = "^TestScheduledJobIsRetriedSkippedAndRerun$|\
-    ^TestLongPasswordInAnErrorIsNotStored$|^TestStartHasItsLatenessAndWithoutAZoneTheOffsets$";
+    ^TestLongPasswordInAnErrorIsNotStored$|^TestStartHasItsLatenessAndWithoutAZoneTheOffsets$|\
+    ^TestFailedRunOfOnceCountsAlsoForTheCommandLine$";
 
-/// A script for `sed -E`. It skips the TypeScript tests that expect the same, or an earlier example of fencing.
+/// A script for `sed -E`. It skips the TypeScript tests that expect that text, no zone, or an earlier example of fencing.
 pub(super) const OUTDATED_TYPESCRIPT_TESTS: &str = concat!(
     r#"/^test\("(start and finish are repeated|failure is stored without a long password|"#,
     "start has its lateness|example rejects a late write)/s/test/test.skip/"
