@@ -1,7 +1,10 @@
 //! Scheduled jobs: what is stored of them, their commands and their answers. These are the only rules that read the
 //! date. They contain no calendar: a start brings its [`Period`]. All types are encoded by position.
 
+pub(crate) mod delay_run;
+pub(crate) mod past_runs;
 mod period;
+mod polling;
 pub(crate) mod rule;
 mod scheduler;
 mod waiting;

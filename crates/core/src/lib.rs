@@ -41,15 +41,15 @@
 //!
 //! The rules of rows and of [`resource`]s are pure functions of one stored row, and need no machine.
 //!
-//! # Earlier versions
+//! # Stored data
 //!
 //! The rules know only today's commands and state. [`stored`] translates them from and to the bytes of each format version.
-//! `earlier` interprets what older clients and data express in other ways, such as [`marks`]. New data goes into
-//! [`Sections`], such as the [`Attributes`] of a grant.
+//! New data goes into [`Sections`], such as the [`Attributes`] of a grant.
 
 pub mod budget;
 pub mod job;
 pub mod limits;
+pub mod marks;
 pub mod resource;
 pub mod stored;
 
@@ -62,7 +62,6 @@ mod change;
 mod claim;
 mod command;
 mod confusable;
-mod earlier;
 mod id;
 mod long_timer;
 mod machine;
@@ -106,7 +105,6 @@ pub use command::{
     RequestName, Resize, Role, Shorten, Target, Want,
 };
 pub use confusable::confusable_hint;
-pub use earlier::marks;
 pub use id::{
     Lease, LeaseKey, LeaseRecord, Permits, RequestKey, Revision, SessionHandle, SessionId,
     SessionSecret, TicketId, Token, Weight, lease_key, short_lease_key,

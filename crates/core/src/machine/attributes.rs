@@ -4,8 +4,9 @@ use super::Machine;
 use super::state::lock::{Lock, PastGrant};
 use super::state::ticket::{Ticket, TicketLife};
 use crate::attributes::{Attributes, RedisKey};
-use crate::earlier::{marks, runs};
 use crate::id::{LeaseRecord, TicketId};
+use crate::job::past_runs;
+use crate::marks;
 use crate::purpose::Purpose;
 use crate::text::LockName;
 
@@ -87,7 +88,7 @@ impl Machine {
 
     /// The last grant of a lock, if it was a run of a scheduled job.
     pub(super) fn last_run<'a>(&self, lock: &'a Lock) -> Option<&'a PastGrant> {
-        runs::last_run(lock, &self.extensions.history_attributes)
+        past_runs::last_run(lock, &self.extensions.history_attributes)
     }
 
     pub(super) fn redis_key(&self, id: TicketId, ticket: &Ticket) -> Option<RedisKey> {

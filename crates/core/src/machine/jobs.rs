@@ -17,13 +17,14 @@ use crate::attributes::Attributes;
 use crate::change::Action;
 use crate::claim::Claim;
 use crate::command::{Acquire, Cancel, EndDelay, Want};
-use crate::earlier::{marks, once};
 use crate::id::{RequestKey, TicketId, Token};
+use crate::job::delay_run;
 use crate::job::rule::Attempt;
 use crate::job::{
     Finish, Job, JobAction, JobCommand, NamedJob, RunKind, RunResult, Start, StartAnswer, Warning,
 };
 use crate::limits;
+use crate::marks;
 use crate::purpose::{Purpose, RunEnd};
 use crate::text::{LockName, Note, Reason};
 use crate::time::Time;
@@ -50,8 +51,8 @@ impl Machine {
         let [Want { name, claim: Claim::Exclusive }] = &request.wants[..] else { return None };
         match &request.start {
             Some(start) => Some(Cow::Borrowed(start)),
-            None => once::start_of(request, self.format)
-                .filter(|_| self.has_room_for(name, once::JOBS_MAX))
+            None => delay_run::start_of(request, self.format)
+                .filter(|_| self.has_room_for(name, delay_run::JOBS_MAX))
                 .map(Cow::Owned),
         }
     }
@@ -75,12 +76,12 @@ impl Machine {
         attempt.is_second_in_group = self.is_second_in_group(name, start, place);
         let mut job = self.job_for(request, &attempt);
         if let Some((past, opens_at)) = self.delaying_grant(name) {
-            once::adopt_delay(&mut job, past, opens_at);
+            delay_run::adopt_delay(&mut job, past, opens_at);
         }
         if start.terms.is_some() {
             self.adopt_last_run(name, &mut job);
         }
-        let declares = is_explicit || once::declares_schedule(&job);
+        let declares = is_explicit || delay_run::declares_schedule(&job);
         let changed = if declares { job.declare(&attempt) } else { None };
         let warning = job.check_date(&attempt).or(changed);
         let granted_place = place.filter(|id| self.ticket(*id).is_granted());
@@ -116,7 +117,7 @@ impl Machine {
         if is_explicit {
             Ok(Answer::Start(Box::new(answer)))
         } else {
-            Ok(once::answer_as_acquire(answer, || self.held_by(name)))
+            Ok(delay_run::answer_as_acquire(answer, || self.held_by(name)))
         }
     }
 
@@ -188,10 +189,10 @@ impl Machine {
         let (ticket, stored) = (self.ticket(id), self.stored_attributes(id));
         let outcome = match stored.and_then(|stored| stored.outcome) {
             Some(end) => Some(RunResult::Reported(end)),
-            None if once::has_finished(ticket, ended) => {
+            None if delay_run::has_finished(ticket, ended) => {
                 Some(RunResult::Reported(RunEnd::Finished))
             }
-            None if once::has_not_begun(ticket, stored, ended, self.state.now) => None,
+            None if delay_run::has_not_begun(ticket, stored, ended, self.state.now) => None,
             None if attribution.reason.is_some() => Some(RunResult::Broken),
             None => Some(RunResult::Lost),
         };

@@ -20,9 +20,9 @@ pub use ticket::RecordTicket;
 use super::state::ticket::PASSED_OVER;
 use crate::answer::Ended;
 use crate::attributes::Attributes;
-use crate::earlier::runs;
 use crate::id::{LeaseKey, RequestKey, SessionId, TicketId, lease_key, short_lease_key};
 use crate::job::Job;
+use crate::job::past_runs;
 use crate::purpose::Purpose;
 use crate::text::{Note, Owner};
 use crate::time::Time;
@@ -179,7 +179,7 @@ impl RecordState {
         let past = &self.head.extensions.history_attributes;
         let holders = self.tickets.iter().filter(|ticket| ticket.is_granted());
         holders.filter_map(|it| self.attributes(it)?.purpose).any(|it| it == Purpose::Job)
-            || self.head.locks.iter().any(|(_, lock)| runs::last_run(lock, past).is_some())
+            || self.head.locks.iter().any(|(_, lock)| past_runs::last_run(lock, past).is_some())
     }
 
     /// When the first waiter that is no standby has arrived.

@@ -11,8 +11,8 @@ use crate::amend::{Amend, NewTtl, RenewByToken};
 use crate::answer::{Answer, OperatorAction, Recall, Refusal, Renewed};
 use crate::attributes::Attributes;
 use crate::command::{Renew, Shorten, Target};
-use crate::earlier::marks;
 use crate::id::{LeaseRecord, SessionId, TicketId, Token, lease_key};
+use crate::marks;
 use crate::text::LockName;
 use crate::time::Time;
 

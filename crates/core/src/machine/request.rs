@@ -9,8 +9,8 @@ use super::state::requests::{
 use super::{Attribution, Machine};
 use crate::answer::{Answer, Ended, Refusal};
 use crate::command::{Acquire, HandOver, Life, RequestName};
-use crate::earlier::marks;
 use crate::id::{RequestKey, SessionId, TicketId, Token};
+use crate::marks;
 use crate::text::{KeyName, LockName, RequestId};
 
 /// A request with an id that the client chose.

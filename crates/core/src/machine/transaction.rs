@@ -11,8 +11,8 @@ use crate::attributes::Attributes;
 use crate::caller::Caller;
 use crate::claim::Claim;
 use crate::command::{Acquire, Command, Life, Release, Renew, RequestName, Shorten, Target, Want};
-use crate::earlier::marks;
 use crate::id::{LeaseRecord, lease_key};
+use crate::marks;
 use crate::text::LockName;
 use crate::transaction::{Expected, KeyWrite, NewValue, Step, Transaction};
 

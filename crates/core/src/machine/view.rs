@@ -7,8 +7,8 @@ use super::state::lock::{Kind, Lock, PastGrant};
 use super::state::ticket::{Ticket, TicketLife};
 use crate::answer::Queued;
 use crate::claim::Claim;
-use crate::earlier::runs;
 use crate::id::{LeaseRecord, Permits, SessionId, TicketId, Token};
+use crate::job::past_runs;
 use crate::limits;
 use crate::pool::PoolRequest;
 use crate::purpose::Purpose;
@@ -30,7 +30,7 @@ impl Machine {
         view.history = lock.shown_history().rev().map(|past| self.history_entry(past)).collect();
         for (entry, past) in view.history.iter_mut().zip(lock.shown_history().rev()) {
             if let Some(run) =
-                runs::run_extended_by(lock, past, &self.extensions.history_attributes)
+                past_runs::run_extended_by(lock, past, &self.extensions.history_attributes)
             {
                 entry.attributes = self.past_attributes(run).unwrap_or_default();
             }

@@ -6,7 +6,7 @@
 //! | 3 | [`Command::Shorten`] | | |
 //! | 4 | [`Command::EndDelay`] | | |
 //! | 5 | [`Attributes`], [`Command::RaiseFormat`] | sections | |
-//! | 6 | [`start`](crate::Acquire::start), [`Command::Job`] | jobs | an acquire of an earlier client can be a start |
+//! | 6 | [`start`](crate::Acquire::start), [`Command::Job`] | jobs | an acquire with a delay can be a start |
 //! | 7 | [`Command::Amend`], [`Command::RenewByToken`], [`Attributes::redis_details`] | | |
 //! | 8 | | the API keys of history entries | an ended grant keeps its API key |
 //! | 9 | [`StartTerms`](crate::job::StartTerms), [`Attributes::place`], [`Attributes::counts_if_cancelled`], [`JobAction::Declare`], [`JobAction::Adopt`] | compact records and their pages, in a database | |
@@ -21,8 +21,8 @@ use super::format::{FormatVersion, Requirement};
 use crate::attributes::Attributes;
 use crate::caller::Caller;
 use crate::command::{Acquire, Command, EndDelay, NameScope, Shorten};
-use crate::earlier::marks;
 use crate::job::JobAction;
+use crate::marks;
 use crate::text::{KeyName, LockName, Note, Reason};
 use crate::time::Time;
 

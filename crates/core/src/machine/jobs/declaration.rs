@@ -3,7 +3,7 @@
 use crate::answer::Ended;
 use crate::claim::Claim;
 use crate::command::Want;
-use crate::earlier::once;
+use crate::job::delay_run;
 use crate::job::rule::Attempt;
 use crate::job::{Job, Start, StartTerms};
 use crate::limits;
@@ -45,8 +45,8 @@ impl Machine {
     /// Returns whether the lock had a run that is now in its job.
     pub(super) fn adopt_job(&mut self, name: &LockName) -> bool {
         let Some(past) = self.unrecorded_run(name) else { return false };
-        let new = once::job_of(past, self.known_lock(name).opens_at())
-            .filter(|_| self.has_room_for(name, once::JOBS_MAX));
+        let new = delay_run::job_of(past, self.known_lock(name).opens_at())
+            .filter(|_| self.has_room_for(name, delay_run::JOBS_MAX));
         let Some(mut job) = self.take_job(name).or(new) else { return false };
         self.adopt_last_run(name, &mut job);
         self.store_job(name, job);
@@ -58,7 +58,7 @@ impl Machine {
         let Some(past) = self.unrecorded_run(name) else { return };
         let attributes = self.past_attributes(past).unwrap_or_default();
         if let Some(end) = attributes.run(past.ended == Ended::Released) {
-            once::adopt_outcome(job, past, end);
+            delay_run::adopt_outcome(job, past, end);
         }
         self.extensions.history_attributes.insert(past.token, attributes);
     }

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::answer::Ended;
 use crate::claim::Claim;
-use crate::earlier::marks;
 use crate::id::{Permits, TicketId, Token};
 use crate::limits;
+use crate::marks;
 use crate::text::{KeyName, Note, Owner, Reason};
 use crate::time::{Time, WallTime};
 

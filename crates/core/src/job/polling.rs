@@ -1,4 +1,4 @@
-//! Starts that wait without a place in the queue: those of clients that send no `hold`, and all below format version 9.
+//! Starts that wait without a place in the queue: those without a `hold`, which a client sends if it gets no session.
 //! One client of a job at a time is asked to start again.
 
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Marks: conventions in owners, notes, leases and TTLs that say what a grant is.
 //!
 //! Clients mark elections, jobs and the end of a run, and the service marks the grants of the Redis port. A command gets
-//! these marks as [`Attributes`]. Format versions without sections store only the marks, so they are read again to show such
-//! a grant. A Redis value is always read from its note, unless the grant has a copy.
+//! these marks as [`Attributes`]. A grant from before format version 5 has only its marks, so they are read again to show
+//! it. A Redis value is always read from its note, unless the grant has a copy.
 
 use std::borrow::Cow;
 use std::sync::Arc;

@@ -1,12 +1,12 @@
-//! Finds the runs of a job in the history of its lock, which is all that a format version without jobs stores of them.
+//! Finds the runs of a job in the history of its lock, which is all that is stored of a run that no job knows.
 
 use std::collections::BTreeMap;
 
-use super::marks;
 use crate::answer::Ended;
 use crate::attributes::Attributes;
 use crate::id::Token;
 use crate::machine::state::lock::{Lock, PastGrant};
+use crate::marks;
 use crate::purpose::Purpose;
 
 /// The stored attributes of history entries.

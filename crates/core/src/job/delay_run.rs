@@ -1,9 +1,8 @@
-//! Jobs of clients that send no [`Start`]. Their run is a plain acquire with the purpose of a job, and its `at_least` keeps
-//! the next run away.
+//! Runs of a job that are a lock with a delay: a plain acquire with the purpose of a job, whose `at_least` keeps the next run
+//! away. A client sends that in place of a [`Start`] if it gets no session for the run, or if the lock is not exclusive.
 
 use std::time::Duration;
 
-use super::marks;
 use crate::answer::{Answer, Ended, HeldBy, Refusal};
 use crate::attributes::Attributes;
 use crate::command::Acquire;
@@ -12,6 +11,7 @@ use crate::job::{Job, Period, Run, RunKind, RunResult, Schedule, Start, StartAns
 use crate::limits;
 use crate::machine::state::lock::PastGrant;
 use crate::machine::state::ticket::Ticket;
+use crate::marks;
 use crate::purpose::{Purpose, RunEnd};
 use crate::stored::format::FormatVersion;
 use crate::time::Time;
@@ -55,8 +55,8 @@ pub(crate) fn has_finished(ticket: &Ticket, ended: Ended) -> bool {
     is_run(ticket) && ended == Ended::Released
 }
 
-/// Whether such a client is taken to have cancelled before it received its grant. That guess ends with format version 9:
-/// a client may also release by its request id.
+/// Whether such a client is taken to have cancelled before it received its grant. That guess serves only the replay of
+/// commands below format version 9: a client may also release by its request id.
 pub(crate) fn has_not_begun(
     ticket: &Ticket,
     stored: Option<&Attributes>,
