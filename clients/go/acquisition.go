@@ -62,9 +62,8 @@ type request struct {
 	number      uint64
 	id, owner   string
 	isInFlight  bool
-	isAccepted  bool               // the server has queued or granted it
-	isUncertain bool               // an attempt had an unknown outcome
-	stopHolding context.CancelFunc // not nil while it is held at an older server
+	isAccepted  bool // the server has queued or granted it
+	isUncertain bool // an attempt had an unknown outcome
 }
 
 // result is that of one attempt.
@@ -195,9 +194,6 @@ func (r *request) settleLocked(res result) {
 	case rejection.Code == "waiting":
 		r.isAccepted, a.wasQueued, a.holders = true, true, rejection.Holders
 		a.wasSessionUnknown = false
-		if r.session.hasOlderServer {
-			r.holdLocked()
-		}
 	case rejection.Code == "timed_out", rejection.Code == "request_finished":
 		r.continueAfterLocked(rejection)
 	case rejection.Code == "session_ended":
@@ -353,9 +349,6 @@ func (r *request) forgetLocked() {
 	r.acquisition.request = nil
 	delete(r.session.requests, r.owner)
 	delete(r.session.unconfirmed, r)
-	if r.stopHolding != nil {
-		r.stopHolding()
-	}
 }
 
 func contextError(ctx context.Context) error { return withCause(ctx.Err(), context.Cause(ctx)) }

@@ -16,11 +16,10 @@ const (
 
 // A batch is one attempt for the first acquisitions of some queues.
 type batch struct {
-	session          *session
-	isForOlderServer bool
-	queues           []*queue
-	requests         []*request
-	bytes            int
+	session  *session
+	queues   []*queue
+	requests []*request
+	bytes    int
 }
 
 // prepareAcquiresLocked makes a batch for the outbox. Without a session, the attempt only opens one.
@@ -28,7 +27,7 @@ func (c *Client) prepareAcquiresLocked(ready []*queue) (count int, send func()) 
 	if c.session == nil {
 		return len(ready), func() { c.openSessionFor(ready) }
 	}
-	b := &batch{session: c.session, isForOlderServer: c.session.hasOlderServer}
+	b := &batch{session: c.session}
 	for _, q := range ready {
 		if first := q.firstLocked(); first != nil && !b.hasRoomFor(first) {
 			break
@@ -67,14 +66,8 @@ func (c *Client) firstOf(queues []*queue) *acquisition {
 }
 
 func (b *batch) hasRoomFor(a *acquisition) bool {
-	switch count := len(b.requests); {
-	case count == 0:
-		return true
-	case b.isForOlderServer: // Each has a request of its own there, and only readers may arrive in any order.
-		return count < shortCallsMax && a.isShared && b.requests[0].acquisition.isShared
-	default:
-		return count < batchRequestsMax && b.bytes+a.estimatedBytes() <= batchBytesMax
-	}
+	count := len(b.requests)
+	return count == 0 || count < batchRequestsMax && b.bytes+a.estimatedBytes() <= batchBytesMax
 }
 
 func (b *batch) addLocked(q *queue) {
@@ -113,26 +106,18 @@ func (b *batch) attempt() []result {
 	s := b.session
 	ctx, cancel := endingWith(context.WithoutCancel(b.requests[0].acquisition.caller), s.ctx)
 	defer cancel()
-	if b.isForOlderServer {
-		return sendEach(ctx, b.requests)
-	}
 	body := wire.Batch[wire.Acquire]{Session: s.secret, Requests: make([]wire.Acquire, len(b.requests))}
 	for i, r := range b.requests {
 		body.Requests[i] = r.body()
 	}
 	acquire := call{path: s.path + "/acquire", body: body, isIndependent: len(b.queues) > 1}
-	return s.client.transport.sendBatch(ctx, acquire, &wire.BatchResults{Expected: len(b.requests)}, s.useOlderRoutes)
+	return s.client.transport.sendBatch(ctx, acquire, &wire.BatchResults{Expected: len(b.requests)})
 }
 
-// sendBatch makes one attempt, and returns a result for each entry. If the server lacks the route, it calls fallBack,
-// and each entry has a failure.
-func (t *transport) sendBatch(ctx context.Context, c call, response *wire.BatchResults, fallBack func()) []result {
+// sendBatch makes one attempt, and returns a result for each entry.
+func (t *transport) sendBatch(ctx context.Context, c call, response *wire.BatchResults) []result {
 	route, count := t.route.Load(), response.Expected
 	isUncertain, err := t.sendHedged(ctx, c, response)
-	if isRouteUnknown(err) {
-		fallBack()
-		err = &failure{cause: err}
-	}
 	results := slices.Repeat([]result{{err: err, isUncertain: isUncertain}}, count)
 	if err != nil {
 		return results

@@ -87,7 +87,7 @@ func (s *session) describeLocked(number uint64) wire.OpenRequest {
 // isWaitingLocked is true from the answer "waiting" until the request is sent again or given up.
 func (r *request) isWaitingLocked() bool {
 	_, isGranted := r.session.unconfirmed[r]
-	return r.acquisition.request == r && r.isAccepted && !isGranted && !r.acquisition.isSending && r.stopHolding == nil
+	return r.acquisition.request == r && r.isAccepted && !isGranted && !r.acquisition.isSending
 }
 
 func (s *session) compare(page wire.Comparison) {

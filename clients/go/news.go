@@ -24,7 +24,7 @@ func (s *session) isIdleLocked() bool { return len(s.requests) == 0 && s.grantCo
 
 // startNewsLocked follows each new request or grant.
 func (s *session) startNewsLocked() {
-	if !s.isFollowingNews && !s.hasOlderServer {
+	if !s.isFollowingNews {
 		s.isFollowingNews = true
 		go s.followNews(s.cursor)
 	}
@@ -45,14 +45,9 @@ func (s *session) nextCursor() string {
 // recalls, and keeps the waiters present.
 func (s *session) followNews(cursor string) {
 	for failures := 0; cursor != ""; cursor = s.nextCursor() {
-		err := s.poll(cursor)
-		switch {
-		case err == nil:
+		if err := s.poll(cursor); err == nil {
 			failures = 0
-		case isRouteUnknown(err):
-			s.useOlderRoutes()
-			return
-		default:
+		} else {
 			s.handleWaitError(err)
 			backOff(s.ctx, failures, err)
 			failures++
@@ -87,6 +82,10 @@ func (s *session) handleWaitError(err error) {
 	switch {
 	case codeOf(err) == "session_ended":
 		s.endLocked(err)
+	case isServerTooOld(err):
+		for _, r := range s.requests {
+			r.acquisition.failLocked(err)
+		}
 	case isOverload(err):
 		s.resendAllLocked() // Only their own requests can bring the waiters their grants.
 	case isTemporary(err):
@@ -102,9 +101,6 @@ func (s *session) applyNews(news *wire.News) {
 	defer s.client.mu.Unlock()
 	s.cursor = news.Cursor
 	s.applyNoticesLocked(news.Notices)
-	if s.hasOlderServer {
-		return // The waiters hold their own requests, whose leases can differ from those in the news.
-	}
 	for _, grant := range news.Granted {
 		if r := s.requests[grant.Owner]; r != nil {
 			r.settleLocked(result{grant: &grant})

@@ -56,7 +56,7 @@ func WithHungAfter(d time.Duration) LockOption {
 }
 
 // WithOverdueAfter sets how late the next run of [Client.Once] may begin before the server reports the job as overdue:
-// up to 366 days. The default is half a period, and an hour at most. Below format version 9, it only logs a warning.
+// up to 366 days. The default is half a period, and an hour at most.
 func WithOverdueAfter(d time.Duration) LockOption {
 	return func(t *terms) { t.job.overdueAfter = min(d, forever) }
 }
@@ -107,8 +107,19 @@ func (j jobTerms) validate(every time.Duration) error {
 	return nil
 }
 
-// startRun returns the grant of a run, or [ErrHeld] if it is skipped. Where the server cannot store the job, or
-// refuses a session for it, a lock with a delay takes its place.
+func (j jobTerms) validateForSeveralHolders() error {
+	switch {
+	case j.overdueAfter > 0:
+		return errors.New("WithOverdueAfter cannot be used with WithShared or WithPermits")
+	case j.schedule != "" || j.retries > 0 || j.hungAfter > 0 || j.isRerun:
+		return errors.New("WithSchedule, WithRetries, WithHungAfter and WithRerun " +
+			"cannot be used with WithShared or WithPermits")
+	}
+	return nil
+}
+
+// startRun returns the grant of a run, or [ErrHeld] if it is skipped. A lock with a delay takes the place of a run
+// that can have several holders, or for which the server refuses a session.
 func (c *Client) startRun(
 	ctx context.Context, name string, every time.Duration, options []LockOption,
 ) (*holding, error) {
@@ -120,22 +131,16 @@ func (c *Client) startRun(
 	if err := t.validate(); err != nil {
 		return nil, err
 	}
-	obstacle := errors.New("cannot be used with WithShared or WithPermits")
-	if !t.isShared && !t.isSemaphore {
-		h, err := newRun(ctx, c, t, every).start()
-		// With a lock delay, the server would not take that lock for a run, and would grant it between two runs.
-		if detailsOf(err).limit == "sessions" && t.job == (jobTerms{}) && t.lockDelay == 0 {
-			return c.acquire(ctx, t.names, options)
+	if t.isShared || t.isSemaphore {
+		if err := t.job.validateForSeveralHolders(); err != nil {
+			return nil, err
 		}
-		if !lacksJobs(err) {
-			return h, err
-		}
-		obstacle = fmt.Errorf("need format version 6; upgrade the servers, and raise their --format-version: %w", err)
-	} else if t.job.overdueAfter > 0 {
-		return nil, errors.New("WithOverdueAfter cannot be used with WithShared or WithPermits")
+		return c.acquire(ctx, t.names, append(options, func(t *terms) { t.job = jobTerms{} }))
 	}
-	if t.job.schedule != "" || t.job.retries > 0 || t.job.hungAfter > 0 || t.job.isRerun {
-		return nil, fmt.Errorf("WithSchedule, WithRetries, WithHungAfter and WithRerun %w", obstacle)
+	h, err := newRun(ctx, c, t, every).start()
+	// With a lock delay, the server would not take that lock for a run, and would grant it between two runs.
+	if detailsOf(err).limit == "sessions" && t.job == (jobTerms{}) && t.lockDelay == 0 {
+		return c.acquire(ctx, t.names, options)
 	}
-	return c.acquire(ctx, t.names, append(options, func(t *terms) { t.job = jobTerms{} }))
+	return h, err
 }

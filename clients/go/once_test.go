@@ -49,16 +49,13 @@ func (s *server) sessions() []struct {
 	return list.Sessions
 }
 
-// withoutJobs answers a request of jobs as a server below format version 6 does.
-func (s *server) withoutJobs(verb string, before func(*http.Request)) Option {
-	return WithURL(s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		if before(r); !isVerb(r, verb) {
-			next.ServeHTTP(w, r)
-			return
-		}
-		w.WriteHeader(http.StatusNotImplemented)
-		io.WriteString(w, `{"type":"urn:tenure:unsupported","code":"unsupported","status":501}`)
-	}))
+// clientAtSessionLimit returns a client that has opened the only session that its key allows.
+func (s *server) clientAtSessionLimit(options ...Option) *Client {
+	var made struct{ Key string }
+	s.call("POST", "keys", `{"name": "one", "roles": ["lock"], "sessions": 1}`, &made)
+	c := s.client(append(options, WithAPIKey(made.Key))...)
+	expect(s.T, c.Do(background, "other", doNothing), nil)
+	return c
 }
 
 func TestFailedRunOfOnceCountsAlsoForTheCommandLine(t *testing.T) {
@@ -85,9 +82,9 @@ func TestRunOfOnceRecordsItsOutcome(t *testing.T) {
 	expectOutcomesInNotes(t, s, s.client())
 }
 
-func TestRunOfOnceRecordsItsOutcomeWithoutJobs(t *testing.T) {
+func TestRunOfOnceRecordsItsOutcomeAtTheLimitOfSessions(t *testing.T) {
 	s := newServer(t)
-	expectOutcomesInNotes(t, s, s.client(s.withoutJobs("plan", func(*http.Request) {})))
+	expectOutcomesInNotes(t, s, s.clientAtSessionLimit())
 }
 
 func expectOutcomesInNotes(t *testing.T, s *server, c *Client) {
@@ -125,17 +122,22 @@ func TestJobThatUnlocksItsGrantIsNotStopped(t *testing.T) {
 
 func TestIntervalUsesTheSessionOfTheClientIfItGetsNoOther(t *testing.T) {
 	s := newServer(t)
-	var made struct{ Key string }
-	s.call("POST", "keys", `{"name": "one", "roles": ["lock"], "sessions": 1}`, &made)
-	c := s.client(WithAPIKey(made.Key))
-	other := must(c.Lock(background, "other"))
+	c := s.clientAtSessionLimit()
 	expect(t, must(c.Once(background, "a", time.Hour, doNothing)), true)
 	expect(t, must(c.Once(background, "a", time.Hour, doNothing)), false)
 	s.awaitRuns("a", "scheduled finished")
 	for _, option := range []LockOption{WithRetries(1), WithRunTTL(time.Hour), WithLockDelay(time.Second)} {
 		expect(t, codeOf(errorOf(c.Once(background, "b", time.Hour, doNothing, option))), "limit")
 	}
-	expect(t, other.Unlock(), nil)
+}
+
+func TestSharedJobHasOnlyAnInterval(t *testing.T) {
+	c := newServer(t).client()
+	for name, kind := range map[string]LockOption{"shared": WithShared(), "semaphore": WithPermits(2)} {
+		expect(t, must(c.Once(background, name, time.Hour, doNothing, kind, WithStartWait(0))), true)
+		expectText(t, errorOf(c.Once(background, name, 0, nil, kind, leapDays)), "WithRerun cannot be used with WithShared")
+		expectText(t, errorOf(c.Once(background, name, time.Hour, nil, kind, WithOverdueAfter(time.Hour))), "WithOverdueAfter")
+	}
 }
 
 // startRun returns when a job has begun that ends with its context.
@@ -272,15 +274,16 @@ func TestFinishReportsALossThatNoNoticeHas(t *testing.T) {
 	expect(t, expectError(t, errorOf(c.Once(background, "a", time.Hour, doNothing)), ErrLost).Why, "maintenance")
 }
 
-func TestFailureIsRepeatedAtAServerWithoutJobs(t *testing.T) {
+func TestReportOfAFailureIsRepeatedAtTheLimitOfSessions(t *testing.T) {
 	s := newServer(t)
 	var renewals atomic.Int64
-	c := s.client(WithSessionTTL(time.Hour), s.withoutJobs("start", func(r *http.Request) {
+	proxy := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if isVerb(r, "renew") && renewals.Add(1) < 9 {
 			panic(http.ErrAbortHandler)
 		}
-	}))
-	expectText(t, errorOf(c.Once(background, "a", 0, nil, leapDays)), "format version 6")
+		next.ServeHTTP(w, r)
+	})
+	c := s.clientAtSessionLimit(WithSessionTTL(time.Hour), WithURL(proxy))
 	expectError(t, errorOf(c.Once(background, "a", time.Hour, func(context.Context, *Grant) error { return io.EOF })), io.EOF)
 	s.awaitRuns("a", "scheduled failed")
 }

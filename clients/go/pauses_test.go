@@ -3,16 +3,12 @@ package tenure
 import (
 	"context"
 	"net/http"
-	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 )
 
-const (
-	unknownSession = `{"type":"urn:tenure:session_ended","status":410,"code":"session_ended","reason":"unknown"}`
-	overloaded     = `{"type":"urn:tenure:unavailable","status":503,"code":"unavailable","reason":"overloaded"}`
-)
+const unknownSession = `{"type":"urn:tenure:session_ended","status":410,"code":"session_ended","reason":"unknown"}`
 
 // expectPauses lets a call run for a while, and counts the responses that are replaced. It returns the call's error.
 func expectPauses(t *testing.T, body func(*http.Request) string, call func(context.Context, *Client) error) error {
@@ -48,6 +44,12 @@ func awaitRun(ctx context.Context, c *Client) error {
 	return errorOf(c.Once(ctx, "a", time.Hour, doNothing))
 }
 
+func followLeaders(ctx context.Context, c *Client) (err error) {
+	for _, err = range c.Leaders(ctx, "a") {
+	}
+	return err
+}
+
 func TestUnknownSessionsAreReplacedWithPausesAndExplained(t *testing.T) {
 	err := expectPauses(t, onVerb("acquire", unknownSession), awaitLock)
 	expectText(t, err, "do not share their data")
@@ -68,26 +70,8 @@ func TestStartThatIsNotHeldIsRepeatedWithPauses(t *testing.T) {
 	expectPauses(t, onVerb("start", `{"started":false,"continuation":"next"}`), awaitRun)
 }
 
-func TestRefusedHoldOfAnOlderServerIsRepeatedWithPauses(t *testing.T) {
-	refuseHolds := func(r *http.Request) string {
-		if isVerb(r, "acquire") && strings.Contains(bodyOf(r), `"hold":5`) {
-			return overloaded
-		}
-		return ""
-	}
-	expectPauses(t, refuseHolds, func(ctx context.Context, c *Client) error {
-		must(c.Lock(background, "a")).holding.session.useOlderRoutes()
-		return awaitLock(ctx, c)
-	})
-}
-
 func TestLeadersAreReadAgainWithPauses(t *testing.T) {
-	resync := onVerb("changes", `{"changes":[],"cursor":"next","resync":true}`)
-	expectPauses(t, resync, func(ctx context.Context, c *Client) (err error) {
-		for _, err = range c.Leaders(ctx, "a") {
-		}
-		return err
-	})
+	expectPauses(t, onVerb("changes", `{"changes":[],"cursor":"next","resync":true}`), followLeaders)
 }
 
 func TestShortTermsAreFollowedByLongerPauses(t *testing.T) {

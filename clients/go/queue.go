@@ -59,9 +59,6 @@ func (q *queue) dispatchLocked() {
 		q.waiting = slices.DeleteFunc(q.waiting, (*acquisition).isFinished) // In an outage they would pile up.
 		go q.sendAfterPause(q.pauses, q.failure)
 		q.pauses++
-	case c.session != nil && c.session.hasOlderServer:
-		q.pauses = 0
-		go c.acquires.sendAlone(q)
 	default:
 		q.pauses = 0
 		c.acquires.addLocked(q)

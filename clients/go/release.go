@@ -14,13 +14,7 @@ type release struct {
 	endLocked func(error)
 }
 
-func (r release) beginLocked() {
-	if s := r.session; s.hasOlderServer || s.lacksSharedRelease {
-		go r.finishAlone(result{})
-	} else {
-		s.releases.addLocked(r)
-	}
-}
+func (r release) beginLocked() { r.session.releases.addLocked(r) }
 
 func (r release) isCancellation() bool { return r.entry.Lease == "" }
 
@@ -37,7 +31,7 @@ func (r release) body() wire.Release {
 func (s *session) prepareReleasesLocked(ready []release) (count int, send func()) {
 	for names := 0; count < len(ready); count++ {
 		names += max(len(ready[count].entry.Names), 1)
-		if count > 0 && (names > batchRequestsMax || s.lacksSharedRelease) {
+		if count > 0 && names > batchRequestsMax {
 			break
 		}
 	}
@@ -52,7 +46,7 @@ func (s *session) sendReleases(releases []release) {
 		switch res := results[i]; {
 		case r.isCancellation() && detailsOf(res.err).Reason == "slow":
 			r.beginLocked() // Hundreds of single writes at one server would keep another from writing the lock.
-		case res.err != nil && isTemporaryForRelease(res.err):
+		case res.err != nil && (isTemporaryForRelease(res.err) || isServerTooOld(res.err)):
 			go r.finishAlone(res)
 		default:
 			r.endLocked(errorOfRelease(res.isUncertain, res.err))
@@ -73,27 +67,23 @@ func (s *session) attemptReleases(releases []release) []result {
 		body.Requests[i] = r.entry
 	}
 	response := &wire.BatchResults{Expected: len(releases), IsOfReleases: true}
-	return t.sendBatch(ctx, call{path: s.path + "/release", body: body}, response, s.useSingleReleases)
+	return t.sendBatch(ctx, call{path: s.path + "/release", body: body}, response)
 }
 
-func (s *session) useSingleReleases() {
-	s.client.mu.Lock()
-	defer s.client.mu.Unlock()
-	s.lacksSharedRelease = true
-}
-
-// finishAlone repeats the release until the server has responded. It begins with a pause if a first attempt has failed.
+// finishAlone repeats a release whose first attempt has failed, until the server has responded. It also does so at a
+// server that is too old, because the session would keep the lock, and then still reports that error.
 func (r release) finishAlone(first result) {
 	s := r.session
 	ctx, cancel := s.releaseContext(r.caller)
 	defer cancel()
-	if first.err != nil {
-		backOff(ctx, 0, first.err)
-	}
+	backOff(ctx, 0, first.err)
 	if r.isCancellation() && s.cancellations.take(ctx) {
 		defer s.cancellations.give()
 	}
 	err := errorOfRelease(first.isUncertain || mayHaveEffect(first.err), s.release(ctx, r.body()))
+	if err == nil && isServerTooOld(first.err) {
+		err = first.err
+	}
 	s.client.mu.Lock()
 	defer s.client.mu.Unlock()
 	r.endLocked(err)

@@ -115,15 +115,6 @@ func isSessionUnknown(err error) bool {
 	return codeOf(err) == "session_ended" && detailsOf(err).Reason == "unknown"
 }
 
-func isRouteUnknown(err error) bool {
-	return codeOf(err) == "not_found" || codeOf(err) == "method_not_allowed"
-}
-
-// lacksJobs is true for the rejection of an older server, or of one below format version 6.
-func lacksJobs(err error) bool {
-	return isRouteUnknown(err) || detailsOf(err).status == http.StatusNotImplemented
-}
-
 func isUntrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
 
 func isCertificateAlert(err error) bool { return certificateAlert.MatchString(err.Error()) }

@@ -19,14 +19,13 @@ var errStartOver = errors.New("the job's lock was lost before the run could begi
 
 var zoneDirectory = regexp.MustCompile(`.*/zoneinfo[^/]*/(posix/)?`)
 
-// A run is one call of [Client.Once] at a server that stores jobs. It has a session of its own. The caller's goroutine
-// starts it, and then another one ends it.
+// A run is one call of [Client.Once] with a session of its own. The caller's goroutine starts it, and then another one
+// ends it.
 type run struct {
 	claim
 	path     string // the beginning of its routes
 	body     wire.Start
 	deadline time.Time // of the requests up to the next decision of the server
-	waitEnd  time.Time // of WithStartWait, if the server does not enforce it
 	starts   uint64
 	obstacle string   // why the last response has made it wait
 	isOpen   bool     // the server may have executed the last start, which then needs a finish
@@ -48,7 +47,6 @@ func newRun(ctx context.Context, c *Client, t terms, every time.Duration) *run {
 			Rerun:     t.job.isRerun,
 		},
 		deadline: time.Now().Add(c.connectTimeout),
-		waitEnd:  time.Now().Add(forever),
 		ended:    make(chan struct{}),
 	}
 }
@@ -94,9 +92,6 @@ func (r *run) register() error {
 func (r *run) awaitDecision(ctx context.Context) (*holding, error) {
 	var plan wire.Plan
 	if _, err := r.send(ctx, call{path: r.path + "/plan", body: r.body.Timing}, &plan); err != nil {
-		if lacksJobs(err) {
-			r.adaptToOlderServer()
-		}
 		return nil, err
 	}
 	if plan.NeedsTimeZone {
@@ -114,11 +109,8 @@ func (r *run) awaitDecision(ctx context.Context) (*holding, error) {
 			failures++
 		case skip.Code != "held" || r.body.Continuation == "":
 			return h, err
-		case time.Until(r.waitEnd) <= 0:
-			r.warn("run skipped, because the job was still locked after the time of WithStartWait: " + skip.Detail)
-			return nil, err
 		default:
-			sleep(ctx, min(max(skip.retryAfter, time.Until(next)), time.Until(r.waitEnd)))
+			sleep(ctx, max(skip.retryAfter, time.Until(next)))
 			if ctx.Err() != nil {
 				return nil, errors.New(r.obstacle)
 			}
@@ -136,13 +128,9 @@ func (r *run) earliestNextStart() time.Time {
 	return time.Now().Add(retryDelayMin)
 }
 
-// applyPlan adds to the starts what the server accepts.
+// applyPlan completes the body of the starts.
 func (r *run) applyPlan(plan wire.Plan) {
 	r.warn(plan.Warning)
-	if plan.Hold == nil {
-		r.adaptToOlderServer()
-		return
-	}
 	r.body.Hold = min(*plan.Hold, wire.SecondsOf(holdMax))
 	r.body.OverdueAfter = wire.SecondsOf(r.job.overdueAfter)
 	if wait := wire.SecondsOf(r.job.wait); r.job.hasWait && r.job.wait < forever {
@@ -150,15 +138,6 @@ func (r *run) applyPlan(plan wire.Plan) {
 	}
 	if r.body.Schedule != "" && r.body.TimeZone == "" {
 		r.body.UTCOffsets = utcOffsets(time.Now())
-	}
-}
-
-func (r *run) adaptToOlderServer() {
-	if r.job.hasWait {
-		r.waitEnd = time.Now().Add(r.job.wait)
-	}
-	if r.job.overdueAfter > 0 {
-		r.warn("WithOverdueAfter is ignored below format version 9; upgrade the servers, and raise their --format-version")
 	}
 }
 
@@ -372,7 +351,7 @@ func (r *run) end() {
 		ctx, cancel := s.releaseContext(r.caller)
 		defer cancel()
 		if r.isOpen {
-			if err := r.finish(ctx, wire.RunEnd{Outcome: "not_begun"}); err != nil && !lacksJobs(err) {
+			if err := r.finish(ctx, wire.RunEnd{Outcome: "not_begun"}); err != nil {
 				c.log.warn(ctx, "tenure: the job did not run, but the server may count a run; check with `tenure jobs`",
 					"name", r.names[0], "error", err)
 			}

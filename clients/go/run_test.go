@@ -151,41 +151,6 @@ func TestStartIsSkippedAtTheLimitOfItsWait(t *testing.T) {
 	expect(t, must(c.Once(background, "b", 0, doNothing, leapDays, WithStartWait(forever/2))), true)
 }
 
-func TestClientEndsTheWaitIfThePlanHasNoHold(t *testing.T) {
-	s := newServer(t)
-	w, logger := newWarnings()
-	c := s.client(logger, WithURL(s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
-		if isVerb(r, "plan") {
-			io.WriteString(w, `{"ttl":600}`)
-			return
-		}
-		for _, field := range []string{`"hold"`, `"wait"`, `"overdue_after"`, `"utc_offsets"`} {
-			if isVerb(r, "start") && strings.Contains(bodyOf(r), field) {
-				t.Error("the start has", field)
-			}
-		}
-		next.ServeHTTP(w, r)
-	})))
-	s.call("POST", "locks/a/acquire", `{"ttl":600}`, nil)
-	expect(t, must(c.Once(background, "b", 0, doNothing, leapDays, WithOverdueAfter(time.Hour))), true)
-	w.await(t, "format version 9")
-	for _, wait := range []time.Duration{0, 200 * time.Millisecond} {
-		start := time.Now()
-		expect(t, must(c.Once(background, "a", 0, nil, leapDays, WithStartWait(wait))), false)
-		expect(t, time.Since(start) >= wait, true)
-		w.await(t, "WithStartWait")
-		s.awaitQueue("a", 0)
-	}
-}
-
-func TestIntervalRunsWithLimitsAtAServerWithoutJobs(t *testing.T) {
-	s := newServer(t)
-	w, logger := newWarnings()
-	c := s.client(logger, s.withoutJobs("plan", func(*http.Request) {}))
-	expect(t, must(c.Once(background, "a", time.Hour, doNothing, WithStartWait(0), WithOverdueAfter(time.Hour))), true)
-	w.await(t, "format version 9")
-}
-
 func TestStartHasItsLatenessAndWithoutAZoneTheOffsets(t *testing.T) {
 	starts := make(chan string, 100)
 	c := newServer(t).client(intercept(func(r *http.Request) {

@@ -28,25 +28,23 @@ type session struct {
 	cancellations semaphore
 	ttl, grace    time.Duration
 
-	releases           outbox[release]
-	hasOlderServer     bool
-	lacksSharedRelease bool
-	isFollowingNews    bool
-	cursor             string    // of the next wait
-	isEndRequested     bool      // by Close, or after a run
-	grantCount         int       // until they are unlocked, also lost ones
-	renewedAt          time.Time // when the last successful request was sent
-	validUntil         time.Time // without the grace
-	failure            error     // of the last keep-alive
-	timer              *time.Timer
-	holdings           set[*holding]                 // neither lost nor unlocked
-	holdingsByLock     map[wire.GrantedLock]*holding // the latest, because tokens can repeat after a lost write
-	requests           map[string]*request           // by owner
-	unconfirmed        set[*request]                 // granted while the session was not valid
-	earlyNotices       map[wire.GrantedLock]earlyNotice
-	open               map[uint64]openRequest // by number
-	lastNumber         uint64                 // of a request
-	comparisons        comparisons
+	releases        outbox[release]
+	isFollowingNews bool
+	cursor          string    // of the next wait
+	isEndRequested  bool      // by Close, or after a run
+	grantCount      int       // until they are unlocked, also lost ones
+	renewedAt       time.Time // when the last successful request was sent
+	validUntil      time.Time // without the grace
+	failure         error     // of the last keep-alive
+	timer           *time.Timer
+	holdings        set[*holding]                 // neither lost nor unlocked
+	holdingsByLock  map[wire.GrantedLock]*holding // the latest, because tokens can repeat after a lost write
+	requests        map[string]*request           // by owner
+	unconfirmed     set[*request]                 // granted while the session was not valid
+	earlyNotices    map[wire.GrantedLock]earlyNotice
+	open            map[uint64]openRequest // by number
+	lastNumber      uint64                 // of a request
+	comparisons     comparisons
 }
 
 // An opening is an attempt to open a session, whose result all queues share.
@@ -99,7 +97,6 @@ func (c *Client) startSessionLocked(sent time.Time, opened wire.SessionOpened, t
 		cancellations:  make(semaphore, cancellationsMax),
 		ttl:            ttl,
 		grace:          grace,
-		hasOlderServer: opened.Cursor == "",
 		cursor:         opened.Cursor,
 		holdings:       set[*holding]{},
 		holdingsByLock: map[wire.GrantedLock]*holding{},

@@ -162,17 +162,3 @@ func TestSlowOrLimitedEntriesAreRepeatedAloneWithoutAMove(t *testing.T) {
 		expect(t, c.transport.route.Load(), route)
 	}
 }
-
-func TestMissingRouteForReleasesIsTriedOnce(t *testing.T) {
-	var shared atomic.Int32
-	c := newServer(t).client(intercept(func(r *http.Request) {
-		if isSharedRelease(r) {
-			shared.Add(1)
-			r.URL.Path += "-unknown"
-		}
-	}))
-	for range 2 {
-		expect(t, fmt.Sprint(unlockTogether(c, lockTogether(t, c, 2))), "[<nil> <nil>]")
-	}
-	expect(t, shared.Load(), 1)
-}

@@ -139,7 +139,7 @@ func (t *transport) sendOn(ctx context.Context, r *route, c call, response wire.
 	used := t.credentials.current.Load()
 	raw, err := t.exchange(ctx, r, c, used.key)
 	if err == nil {
-		err = raw.decode(response)
+		err = checkServerAge(c, response, raw.decode(response))
 	}
 	if isKeyRefused(err) && t.replaceCredentials(r, used) {
 		return &failure{cause: err} // The next attempt has the new ones.

@@ -84,26 +84,6 @@ func TestWaitersKeepTheirOrderInANewSession(t *testing.T) {
 	expectServedInOrder(t, blocker, waiters)
 }
 
-func TestWaitersKeepTheirOrderWhenANodeIsOlder(t *testing.T) {
-	s := newServer(t)
-	var isOlder atomic.Bool
-	c := s.client(intercept(func(r *http.Request) {
-		if isOlder.Load() && strings.Contains(r.URL.Path, "sessions") && (isVerb(r, "wait") || isVerb(r, "acquire")) {
-			r.URL.Path += "-unknown"
-		}
-	}))
-	blocker := must(c.Lock(background, "a"))
-	var waiters []<-chan outcome
-	for range 2 {
-		for range 20 {
-			waiters = append(waiters, startInOrder(c, "a"))
-		}
-		s.awaitQueue("a", len(waiters))
-		isOlder.Store(true)
-	}
-	expectServedInOrder(t, blocker, waiters)
-}
-
 func TestCallersOfOneNameShareRequestsButNotErrors(t *testing.T) {
 	s, proceed := newServer(t), make(chan struct{})
 	var acquires atomic.Int32

@@ -13,25 +13,23 @@ type Plan struct {
 	TTL           Seconds  `json:"ttl"`
 	NeedsTimeZone bool     `json:"needs_time_zone"`
 	Warning       string   `json:"warning"`
-	Hold          *Seconds `json:"hold"` // nil below format version 9
+	Hold          *Seconds `json:"hold"` // can be 0
 }
 
 func (r *Plan) IsComplete() bool { return r.TTL > 0 }
 
 type Start struct {
 	Timing
-	Session      string  `json:"session"`
-	RequestID    string  `json:"request_id"`
-	Owner        string  `json:"owner"`
-	Host         string  `json:"host,omitempty"`
-	Note         string  `json:"note"`
-	Under        string  `json:"under,omitempty"`
-	Retries      int     `json:"retries,omitempty"`
-	HungAfter    Seconds `json:"hung_after,omitempty"`
-	Rerun        bool    `json:"rerun,omitempty"`
-	Continuation string  `json:"continuation,omitempty"`
-
-	// A server whose plan has no hold rejects these.
+	Session      string   `json:"session"`
+	RequestID    string   `json:"request_id"`
+	Owner        string   `json:"owner"`
+	Host         string   `json:"host,omitempty"`
+	Note         string   `json:"note"`
+	Under        string   `json:"under,omitempty"`
+	Retries      int      `json:"retries,omitempty"`
+	HungAfter    Seconds  `json:"hung_after,omitempty"`
+	Rerun        bool     `json:"rerun,omitempty"`
+	Continuation string   `json:"continuation,omitempty"`
 	Hold         Seconds  `json:"hold,omitempty"`
 	Wait         *Seconds `json:"wait,omitempty"`
 	OverdueAfter Seconds  `json:"overdue_after,omitempty"`

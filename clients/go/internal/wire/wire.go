@@ -58,7 +58,7 @@ type SessionOpened struct {
 	ID       string  `json:"id"`
 	Session  string  `json:"session"`
 	ValidFor Seconds `json:"valid_for"`
-	Cursor   string  `json:"cursor"` // empty from an older server
+	Cursor   string  `json:"cursor"`
 }
 
 func (r *SessionOpened) IsComplete() bool { return r.ID != "" && r.Session != "" && r.ValidFor > 0 }
@@ -113,13 +113,6 @@ type Lock struct {
 	Mode    string `json:"mode,omitempty"`
 	Permits int    `json:"permits,omitempty"`
 	Weight  int    `json:"weight,omitempty"`
-}
-
-// SingleAcquire is the request to an older server.
-type SingleAcquire struct {
-	Acquire
-	Session string  `json:"session"`
-	Hold    Seconds `json:"hold"`
 }
 
 type Batch[T Acquire | Release] struct {
