@@ -1,6 +1,5 @@
 // The stored incidents: their own view, and a section for other views.
 
-import { ignore } from "./api.js";
 import {
   attribution,
   badge,
@@ -68,11 +67,9 @@ export async function loadIncidents(title, filter) {
   return items.length > 0 && section(title, incidentTable(title, items), details(more));
 }
 
-/** A server of an earlier version rejects `runs_per_job`. @param {Query & { limit: number }} query @param {number} runs_per_job */
-async function readIncidents(query, runs_per_job) {
-  const folded =
-    !query.name && (await readPage("v1/incidents", "incidents", { ...query, runs_per_job }).catch(ignore(400)));
-  return folded || readPage("v1/incidents", "incidents", query);
+/** A single lock shows all its runs. @param {Query & { limit: number }} query @param {number} runs_per_job */
+function readIncidents(query, runs_per_job) {
+  return readPage("v1/incidents", "incidents", query.name ? query : { ...query, runs_per_job });
 }
 
 /** @param {string} label @param {Incident[]} incidents */

@@ -1,7 +1,6 @@
 // Jobs that the server stores with their schedule and runs. `runs.js` shows those that are only a lock with a delay.
 
 import { isOperator, rerunAction } from "./actions.js";
-import { ignore } from "./api.js";
 import { badge, definitions, details, lockLink, notice, section, table } from "./components.js";
 import { element } from "./dom.js";
 import { formatCount, formatDuration, formatMoment, formatNumber } from "./format.js";
@@ -19,22 +18,15 @@ const SIGNS = { finished: "✓", running: "…", hung: "!", lost: "?" };
 /** More missed periods in a row are one mark with their number. */
 const MISSED_MARKS_MAX = 3;
 const LISTED_MARKS_MAX = 10;
-/** Each 501 counts as an error of the server, so the request is not repeated with each update. */
-const UNSUPPORTED_DELAY_MS = 300_000;
 
-let unsupportedUntil = 0;
-
-/** Nothing if the format version has no jobs. @param {Query & { limit: number }} query */
-export async function readJobs(query) {
-  if (performance.now() < unsupportedUntil) return undefined;
-  const page = await readPage("v1/jobs", "jobs", query).catch(ignore(404, 501));
-  if (!page) unsupportedUntil = performance.now() + UNSUPPORTED_DELAY_MS;
-  return page;
+/** @param {Query & { limit: number }} query */
+export function readJobs(query) {
+  return readPage("v1/jobs", "jobs", query);
 }
 
 /** @param {string} name */
 export async function readJob(name) {
-  return (await readJobs({ prefix: name, limit: 1 }))?.items.find((job) => job.name === name);
+  return (await readJobs({ prefix: name, limit: 1 })).items.find((job) => job.name === name);
 }
 
 /** @param {string} label @param {Job[]} jobs @param {Info} info */

@@ -19,9 +19,8 @@ import { element } from "./dom.js";
 import { formatDuration, formatNumber } from "./format.js";
 import { loadIncidents } from "./incidents-view.js";
 import { readJobs, recordTable } from "./job-records.js";
-import { readPage, readPages } from "./lists.js";
+import { readPage } from "./lists.js";
 import { lockTable } from "./lock-table.js";
-import { hasUnfinishedRun, jobTable } from "./runs.js";
 import { readPreview } from "./timeline-source.js";
 import { chainRoots, readChain } from "./wait-chain.js";
 
@@ -153,30 +152,9 @@ async function loadLongestHeld(prefix) {
 async function loadJobs(info, prefix) {
   const state = "failed,overdue,hung";
   const jobs = await readJobs({ prefix, state, limit: ATTENTION_ROWS_MAX });
-  if (!jobs) return loadUnfinishedJobs(info, prefix);
   const title = "Jobs that need attention";
   const more = jobs.next && link("#jobs", { prefix, show: state }, "All that need attention");
   return jobs.items.length > 0 && section(title, recordTable(title, jobs.items, info), details(more));
-}
-
-/** @param {Info} info @param {string | null} prefix */
-async function loadUnfinishedJobs(info, prefix) {
-  const { items, next } = await readPages("v1/locks", "locks", { prefix, state: "job", limit: PAGE_MAX });
-  const jobs = items.filter(hasUnfinishedRun);
-  if (jobs.length === 0 && !next) return undefined;
-  jobs.sort((a, b) => (a.last_run?.ended_ago ?? 0) - (b.last_run?.ended_ago ?? 0));
-  const title = "Jobs whose last run did not finish";
-  const rest = jobs.length - ATTENTION_ROWS_MAX;
-  const all = link("#jobs", { prefix }, "All jobs");
-  return section(
-    title,
-    jobs.length > 0 && jobTable(title, jobs.slice(0, ATTENTION_ROWS_MAX), info),
-    details(
-      rest > 0 && `and ${formatNumber(rest)} more`,
-      next && `Only the first ${formatNumber(items.length)} jobs were read`,
-      (rest > 0 || next) && all,
-    ),
-  );
 }
 
 /** @param {URLSearchParams} query @returns {Promise<Content>} */

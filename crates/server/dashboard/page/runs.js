@@ -1,30 +1,14 @@
-// The runs of jobs that are only a lock with a delay, as all are below format version 6.
+// The runs of jobs that are only a lock with a delay, and have no record.
 
-import { allowRunAction, isOperator } from "./actions.js";
-import { attribution, badge, clientName, details, lockLink, table, timeAgo } from "./components.js";
+import { attribution, badge, clientName, details, timeAgo } from "./components.js";
 import { element } from "./dom.js";
 import { formatDuration, formatMoment } from "./format.js";
 import { RUN_MARK } from "./timeline-spans.js";
 
-/** @import { Client, Content, Info, Lock, PastGrant } from "./types.js" */
+/** @import { Client, Content, Lock, PastGrant } from "./types.js" */
 
 /** @type {Record<string, string>} */
 const STOP_CAUSES = { expired: "its lock expired", session_ended: "its session ended", broken: "its lock was broken" };
-
-/** @param {Lock} job */
-export function hasUnfinishedRun({ last_run }) {
-  return last_run?.run !== undefined && last_run.run.outcome !== "finished";
-}
-
-/** @param {string} label @param {Lock[]} jobs @param {Info} info */
-export function jobTable(label, jobs, info) {
-  return table(label, jobs, (job) => job.name, [
-    ["Job", (job) => [lockLink(job.name), details(job.last_run && runClient(job.last_run))]],
-    ["Last run", lastRun],
-    ["Next run", nextRun],
-    isOperator(info) && ["Actions", allowRunAction, "actions"],
-  ]);
-}
 
 /** @param {Lock} job @returns {Content} */
 export function lastRun({ last_run }) {

@@ -24,13 +24,13 @@ export function isUp({ last_seen }) {
 
 /** @param {Cluster} cluster @param {Member} member */
 export function versionOf({ versions }, { id }) {
-  return versions?.find((version) => version.id === id);
+  return versions.find((version) => version.id === id);
 }
 
 /** @param {Cluster} cluster @param {Member} member */
 export function isTooOld(cluster, member) {
   const version = versionOf(cluster, member);
-  return version !== undefined && version.format_version_max < (cluster.format_version ?? 0);
+  return version !== undefined && version.format_version_max < cluster.format_version;
 }
 
 /** @param {ServerStatus} status */

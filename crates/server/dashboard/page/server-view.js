@@ -68,7 +68,7 @@ function nodeTable(cluster, info) {
     details(
       cluster.cluster && `ID ${cluster.cluster}`,
       `term ${cluster.term}`,
-      cluster.format_version !== undefined && `format version ${cluster.format_version}`,
+      `format version ${cluster.format_version}`,
       cluster.changing && "the members are changing",
     ),
   ];
@@ -79,8 +79,8 @@ function version(cluster, member) {
   const node = versionOf(cluster, member);
   if (!node) return "unknown";
   const { format_version_max: known, format_version_allowed: allowed } = node;
-  const isHeld = allowed < known && allowed >= (cluster.format_version ?? 0);
-  return [node.version ?? `older, format ${known}`, isHeld && [" ", badge("plain", `held at format ${allowed}`)]];
+  const isHeld = allowed < known && allowed >= cluster.format_version;
+  return [node.version, isHeld && [" ", badge("plain", `held at format ${allowed}`)]];
 }
 
 /** @param {Cluster} cluster @param {Member} member */

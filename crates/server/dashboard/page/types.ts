@@ -185,7 +185,7 @@ export interface Member {
 
 export interface MemberVersion {
   id: number;
-  version: string | null;
+  version: string;
   format_version_max: number;
   format_version_allowed: number;
 }
@@ -196,9 +196,8 @@ export interface Cluster {
   term: number;
   changing?: boolean;
   members: Member[];
-  /** Absent if a load balancer has chosen an older node. */
-  format_version?: number;
-  versions?: MemberVersion[];
+  format_version: number;
+  versions: MemberVersion[];
 }
 
 export interface ServerStatus {

@@ -25,10 +25,16 @@ export async function createElection(server, name) {
   for (const host of [2, 3]) await server.enqueue(name, { ...candidate(host), wait: "24h" });
 }
 
-/** One run of a daily job. @param {Server} server @param {string} name @param {string} mark how `once` reports its end */
-export async function runJob(server, name, mark) {
+/**
+ * One run of a daily job, as a lock with a delay.
+ * @param {Server} server
+ * @param {string} name
+ * @param {string} mark how `once` reports its end
+ * @param {object} fields of the acquire
+ */
+export async function runJob(server, name, mark, fields = {}) {
   const note = `cron@app1:5120 ${name}`;
-  const { lease } = await server.acquire(name, { owner: "once-1", at_least: "21h36m", note });
+  const { lease } = await server.acquire(name, { owner: "once-1", at_least: "21h36m", note, ...fields });
   await server.request("POST", `/v1/locks/${encodeURIComponent(name)}/renew`, { lease, note: mark + note });
   await server.release({ lease });
 }

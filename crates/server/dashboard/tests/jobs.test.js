@@ -4,7 +4,8 @@ import { chain, confirm, expectAll, expectText, follow, openDashboard, press, ro
 import { createElection, recordRun, runJob } from "./example.js";
 import { startServer } from "./server.js";
 
-const UNFINISHED = "Jobs whose last run did not finish";
+/** The server keeps no record of a job whose runs are shared grants. */
+const WITHOUT_RECORD = { mode: "shared" };
 
 test("standbys of an election are no waiters, but other clients in its queue are", async (t) => {
   const server = await startServer(t, "--durability", "memory");
@@ -34,28 +35,19 @@ test("a job that waits for a pool is one waiter", async (t) => {
   await expectAll(tiles(page), /^3$/, /^3$/, /^1$/, /./);
 });
 
-test("in format 5, jobs show how their runs ended, and an operator allows one to run again", async (t) => {
-  const server = await startServer(t, "--durability", "memory", "--format-version", "5");
-  await runJob(server, "backup", "failed, exit status 3: ");
-  await runJob(server, "cleanup", "");
-  await runJob(server, "export", "stopped, signal 15: ");
-  const page = await openDashboard(t, server.url);
-  await expectAll(
-    rows(page, UNFINISHED),
-    /^export cron@app1:5120 export stopped signal 15/,
-    /^backup .* exit status 3/,
-  );
-  await follow(page, "Jobs");
-  await expectAll(rows(page, "Jobs"), /^backup cron@.* failed, .* allowed in 21 h/, /^cleanup .* finished/, /stopped/);
-  await follow(page, "backup");
+test("a job without a record shows how its runs ended, and an operator allows it to run again", async (t) => {
+  const server = await startServer(t, "--durability", "memory");
+  await runJob(server, "backup", "failed, exit status 3: ", WITHOUT_RECORD);
+  const page = await openDashboard(t, `${server.url}/#lock?name=backup`);
+  await expectText(page, "allowed in 21 h");
   await press(page, "Allow it to run again");
   await confirm(page, "disk replaced");
   await expectText(page, "backup can run again");
   await expectText(page, "allowed now");
-  await runJob(server, "backup", "");
-  await expectAll(rows(page, "Last runs"), /finished/, /^cron@.* failed, exit status 3/);
-  await follow(page, "Locks");
-  await expectAll(rows(page, UNFINISHED), /^export/);
+  await runJob(server, "backup", "stopped, signal 15: ", WITHOUT_RECORD);
+  await server.request("POST", "/v1/locks/backup/break", { any: true, reason: "again" });
+  await runJob(server, "backup", "", WITHOUT_RECORD);
+  await expectAll(rows(page, "Last runs"), /finished/, /stopped signal 15/, /^cron@.* failed, exit status 3/);
 });
 
 test("a job shows its state, runs and missed periods, and a late click allows no second rerun", async (t) => {
@@ -81,19 +73,20 @@ test("a job shows its state, runs and missed periods, and a late click allows no
 });
 
 test("allowing a run changes nothing if another operator was faster, and stops no run", async (t) => {
-  const server = await startServer(t, "--durability", "memory", "--format-version", "5");
-  for (const name of ["a", "b"]) await runJob(server, name, "failed: ");
-  const page = await openDashboard(t, `${server.url}/#jobs`);
+  const server = await startServer(t, "--durability", "memory");
+  for (const name of ["a", "b"]) await runJob(server, name, "failed: ", WITHOUT_RECORD);
+  const page = await openDashboard(t, `${server.url}/#lock?name=a`);
   await press(page, "Allow it to run again: a");
   await server.request("POST", "/v1/locks/a/break", { any: true, reason: "first" });
   await confirm(page, "second");
   await expectText(page, "Nothing was changed: a was already allowed to run");
+  await page.goto(`${server.url}/#lock?name=b`);
   await press(page, "Allow it to run again: b");
   await server.request("POST", "/v1/locks/b/break", { any: true, reason: "first" });
   await server.acquire("b", { owner: "once-2" });
   await confirm(page, "second");
   await expectText(page, "Nothing was changed: b is running");
-  await expectAll(rows(page, "Jobs"), /allowed now$/, /running once-2 for/);
+  await expectAll(rows(page, "Holders"), /once-2/);
 });
 
 test("a failed run stays an incident, and a job that keeps failing hides no other", async (t) => {
