@@ -62,8 +62,8 @@ def create_secrets() -> None:
     follow(blocks("Without Helm")[0])
 
 
-def render(*flags: str, chart: Path = CHART) -> str:
-    return run("helm", "template", "tenure", chart, SHORT_DRAIN, *flags)
+def render(*flags: str) -> str:
+    return run("helm", "template", "tenure", CHART, SHORT_DRAIN, *flags)
 
 
 def apply(manifests: str) -> subprocess.CompletedProcess[str]:

@@ -1,6 +1,4 @@
-"""Rollbacks, renderings that cannot see the cluster, and upgrades from earlier releases."""
-
-from pathlib import Path
+"""Rollbacks, renderings that cannot see the cluster, and the upgrade from the last release."""
 
 import pytest
 
@@ -20,14 +18,12 @@ from node.installation import (
     limit_to_namespace,
     render,
     upgrade,
-    wait_for_service,
 )
 from node.manual import follow
 from node.pods import at_least_ready, objects, ready_pods, wait_for_pods, wait_for_update
 
 pytestmark = pytest.mark.usefixtures("empty_namespace")
-FIRST_MANIFESTS = "fff79699"
-FIRST_CHART = "815a5ace"
+LAST_RELEASE, LAST_VERSION = "7137d38f", "0.7.0"
 DATABASE = "--set=database.existingSecret=tenure-database"
 NODES = "--set=database.existingSecret="
 
@@ -98,48 +94,18 @@ def test_other_storage_does_not_start_even_after_pruning(old: str, new: str) -> 
     assert not ready_pods()
 
 
-@pytest.mark.usefixtures("postgres")
-@pytest.mark.parametrize(("old", "new"), [(NODES, DATABASE), (DATABASE, NODES)], ids=["nodes", "database"])
-def test_rendering_of_the_first_chart_keeps_its_storage_and_secrets(image: str, old: str, new: str) -> None:
-    create_database_secret()
-    apply(render(old, chart=check_out(FIRST_CHART, image) / "chart")).check_returncode()
-    wait_for_pods(3)
-    connect()
-    pods, secrets = ready_pods(), objects("secrets")
-    with holder_and_waiter(), at_least_ready(2):
-        apply(render(new))
-        wait_for_blocked_pods("anti-affinity")
-        assert ready_pods() == pods
-        run("kubectl", "delete", "configmap/tenure-storage-kind", f"{controller(new)}/tenure")
-        apply(render(old)).check_returncode()
-        wait_for_update(controller(old))
-    assert objects("secrets") == secrets
-
-
-def test_first_chart_is_upgraded_and_rolled_back(image: str) -> None:
-    chart = check_out(FIRST_CHART, image) / "chart"
-    run("sed", "-i", "/^kubeVersion/d", chart / "Chart.yaml")
-    follow(f"helm install tenure {chart} {SHORT_DRAIN} --wait")
+def test_chart_of_the_last_release_is_upgraded_and_rolled_back(image: str) -> None:
+    follow(f"git -c safe.directory='{ROOT}' -C '{ROOT}' archive --prefix=last/ {LAST_RELEASE} packaging docs | tar -x")
+    # The present image stands in for that of the release.
+    copy = f"registry.example.org/tenure:{LAST_VERSION}"
+    follow(f"docker tag {image} {copy}; docker push {copy}")
+    follow(f"helm install tenure last/packaging/chart {SHORT_DRAIN} --wait")
     connect()
     with holder_and_waiter(), at_least_ready(2):
         # With this flag, newer values lack even their defaults.
         run("helm", "upgrade", "tenure", CHART, "--reuse-values")
         wait_for_update()
         run("helm", "rollback", "tenure")
-        wait_for_update()
-
-
-@pytest.mark.parametrize("release", [FIRST_MANIFESTS, FIRST_CHART])
-def test_earlier_manifest_is_upgraded_with_rights_in_one_namespace(image: str, release: str) -> None:
-    create_secrets()
-    run("kubectl", "apply", "--filename", check_out(release, image) / "kubernetes/cluster.yaml")
-    wait_for_pods(3)
-    wait_for_service()
-    # The pods of the first manifests have no settings for `kubectl exec`.
-    key = "$(kubectl get secret tenure -o 'jsonpath={.data.api-key}' | base64 -d)"
-    follow(f"export TENURE_URL=https://tenure:7420 TENURE_CA=server.crt TENURE_API_KEY={key}")
-    with holder_and_waiter(), at_least_ready(2), limit_to_namespace():
-        follow(blocks("Without Helm")[1])
         wait_for_update()
 
 
@@ -159,11 +125,3 @@ def create_database_secret() -> None:
 
 def wait_for_blocked_pods(reason: str) -> None:
     wait_until(reason, lambda: sum(reason in str(pod["status"]) for pod in objects("pods")) == 3, interval_seconds=2)
-
-
-def check_out(release: str, image: str) -> Path:
-    """The directory `packaging` of a release. The present image stands in for that of the release."""
-    Path(release).mkdir()
-    follow(f"git -c safe.directory='{ROOT}' -C '{ROOT}' archive {release} packaging docs | tar -x -C {release}")
-    follow(f"docker tag {image} registry.example.org/tenure:0.1.0; docker push registry.example.org/tenure:0.1.0")
-    return Path(release, "packaging")

@@ -130,13 +130,13 @@ def test_manifest_of_servers_survives_an_update_and_a_stopped_database(postgres:
 
 
 def test_settings_reach_the_servers_and_the_monitor_reads_them() -> None:
-    values = {"config": "[log]\naccess = true", "formatVersion": 4, "redis": {"enabled": True}}
+    values = {"config": "[log]\naccess = true", "formatVersion": 10, "redis": {"enabled": True}}
     Path("values.json").write_text(json.dumps({**values, "updateStrategy": "OnDelete"}))
     with limit_to_namespace():
         run("helm", "install", "tenure", CHART, "--values=values.json")
     wait_for_pods(3)
     connect()
-    assert "format 4" in cluster_status()
+    assert "format 10" in cluster_status()
     assert "/v1/cluster" in run("kubectl", "logs", "tenure-1")
     assert request("tenure", 7479, "tenure", Path("ca.crt").read_text(), "PING\r\n").startswith("-NOAUTH")
 
