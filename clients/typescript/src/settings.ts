@@ -1,6 +1,6 @@
 import { existsSync } from "node:fs";
 import type { Agent } from "node:http";
-import { hostname, userInfo } from "node:os";
+import { homedir, hostname, userInfo } from "node:os";
 import { basename, isAbsolute } from "node:path";
 import type { ConnectionOptions } from "node:tls";
 import { demand, demandLockDelay, demandValue, isAtLeast, isText, NAME_BYTES_MAX } from "./arguments.js";
@@ -232,16 +232,13 @@ function localKeyFile(variable: Variables, { XDG_STATE_HOME }: NodeJS.ProcessEnv
 }
 
 function withHome(path: string | undefined): string | undefined {
-  return path?.replace(/^~(?=\/|$)/, () => homeDirectory() ?? "~");
+  return path?.replace(/^~(?=\/|$)/, () => homeDirectory() || "~");
 }
 
-/** Node's `homedir()` returns an empty `HOME` as it is, and throws if there is no home. */
 function homeDirectory(): string | undefined {
-  const home = process.platform === "win32" ? process.env.USERPROFILE : process.env.HOME;
-  if (home) return home;
   try {
-    const { homedir } = userInfo();
-    return isAbsolute(homedir) ? homedir : undefined;
+    // `homedir()` returns an empty `HOME` as it is.
+    return homedir() || userInfo().homedir;
   } catch {
     // A container can have no entry for its user.
     return undefined;

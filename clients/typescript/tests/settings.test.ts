@@ -5,7 +5,7 @@ import http from "node:http";
 import { syncBuiltinESMExports } from "node:module";
 import { connect, createServer, type Server as Listener, type Socket } from "node:net";
 import os from "node:os";
-import { join, relative } from "node:path";
+import { join } from "node:path";
 import { pipeline } from "node:stream";
 import { test } from "node:test";
 import { type ConnectionOptions, createServer as createTlsServer } from "node:tls";
@@ -171,7 +171,7 @@ test("home comes from the variable, then from the user database, or there is non
   const userInfo = t.mock.method(os, "userInfo", () => ({ homedir: directory }));
   syncBuiltinESMExports();
   t.after(() => {
-    userInfo.mock.restore();
+    t.mock.restoreAll();
     syncBuiltinESMExports();
     if (original !== undefined) process.env.HOME = original;
   });
@@ -181,12 +181,17 @@ test("home comes from the variable, then from the user database, or there is non
   assert.throws(() => keyOf({}, variables), /ENOENT/);
   process.env.HOME = "";
   assert.equal(keyOf({}, variables), "at-home");
-  delete process.env.HOME;
-  assert.equal(keyOf({}, variables), "at-home");
 
-  userInfo.mock.mockImplementation(() => ({ homedir: relative(".", directory) }));
-  assert.throws(() => keyOf({}, variables), /ENOENT/);
+  userInfo.mock.mockImplementation(() => ({ homedir: "" }));
+  assert.throws(() => keyOf({}, { TENURE_API_KEY_FILE: `~${file("key-at-home")}` }), /ENOENT/);
   userInfo.mock.mockImplementation(() => assert.fail("the user has no entry"));
+  assert.equal(keyOf({}, { TENURE_DATA: "~" }), undefined);
+
+  delete process.env.HOME;
+  const homedir = t.mock.method(os, "homedir", () => directory);
+  syncBuiltinESMExports();
+  assert.equal(keyOf({}, variables), "at-home");
+  homedir.mock.mockImplementation(() => assert.fail("the user has no entry"));
   assert.equal(keyOf({}, { TENURE_DATA: "~" }), undefined);
 });
 
