@@ -5,11 +5,10 @@ import { type Holder, OutcomeUnknownError, UnavailableError } from "./errors.js"
 import type { Holding, Nesting } from "./holding.js";
 import type { RemoteBackend } from "./remote.js";
 import { LockRequest } from "./request.js";
-import { retryDelayMs } from "./servers.js";
 import type { Session } from "./session.js";
 import type { Cancel, OwnSignal } from "./signals.js";
 import { after, CLEANUP_MAX_MS, pause, within } from "./waiting.js";
-import { calls, type Granted, HOLD_MS, type Rejection, type Reply, toError } from "./wire.js";
+import { type Granted, isTooOld, type Rejection, type Reply, toError } from "./wire.js";
 
 /** After the end of a wait: for what is in flight. */
 const ALLOWANCE_MS = 1000;
@@ -81,11 +80,12 @@ export class Acquisition {
       this.#waitUntil,
       outer?.lease,
     );
+    let reply: Reply<Granted> | undefined;
     let holding: Holding | undefined;
     this.#request = request;
     session.register(request);
     try {
-      const reply = await this.#awaitResult(session, request);
+      reply = await this.#awaitResult(session, request);
       if (reply?.kind === "done") {
         while (!session.check() && !session.ending) await request.news.take(Infinity, this.#signal);
         holding = session.admit(request.number, reply.body, this.#claim);
@@ -96,48 +96,32 @@ export class Acquisition {
       return holding;
     } finally {
       session.unregister(request);
-      if (!holding && request.needsCancellation) await this.#cancel(session, request);
+      if (!holding && request.needsCancellation) await this.#cancel(session, request, reply);
       else if (!holding) session.comparisons.close(request.number);
     }
   }
 
-  /** Only a caller that gives up waits for it. Otherwise the server ends the wait by itself. */
-  async #cancel(session: Session, { number, names }: LockRequest): Promise<void> {
+  /** Only a caller that gives up, or whose server is too old, waits for it. Otherwise the server ends the wait by itself. */
+  async #cancel(session: Session, { number, names }: LockRequest, reply: Reply<Granted> | undefined): Promise<void> {
     const { aborted, reason } = this.#signal;
     const cancelled = session.cancel(number, names);
-    if (aborted && reason !== TIME_IS_OVER) await within(CLEANUP_MAX_MS, cancelled);
+    if ((aborted && reason !== TIME_IS_OVER) || isTooOld(reply)) await within(CLEANUP_MAX_MS, cancelled);
   }
 
   /** Returns nothing if the session has ended, and `waiting` only after the end of the caller's wait. */
   async #awaitResult(session: Session, request: LockRequest): Promise<Reply<Granted> | undefined> {
     const signal = this.#signal;
-    for (let isQueued = false; !session.ending; isQueued = true) {
-      const isHeldBack = isQueued && !session.news.isSupported;
-      if (!isHeldBack) session.dispatcher.submit(request);
-      const reply = await (isHeldBack ? this.#hold(session, request) : request.replies.take(Infinity, signal));
+    while (!session.ending) {
+      session.dispatcher.submit(request);
+      const reply = await request.replies.take(Infinity, signal);
       if (typeof reply !== "object") return undefined;
       if (reply.kind === "done" || reply.rejection.code !== "waiting") return reply;
       this.#holders = reply.rejection.holders ?? this.#holders ?? [];
       if (this.#leftMs <= 0) return reply;
-      if (!session.news.isSupported) continue;
       request.isWaiting = true;
       const news = await request.news.take(this.#leftMs + WAIT_TOLERANCE_MS, signal);
       request.isWaiting = false;
-      if (typeof news === "object" && session.news.isSupported) return { kind: "done", body: news };
-    }
-    return undefined;
-  }
-
-  /** Waits at an older server, with a request of its own. */
-  async #hold(session: Session, request: LockRequest): Promise<Reply<Granted> | undefined> {
-    const signal = this.#signal;
-    for (let failures = 0; !session.ending; failures++) {
-      const holdMs = Math.min(Math.max(Math.ceil(this.#leftMs), 1), HOLD_MS);
-      const outcome = await session.servers.send(calls.acquire(session.opened, request.beginAttempt(), holdMs), signal);
-      signal.throwIfAborted();
-      request.endAttempt(outcome);
-      if (outcome.kind !== "failed") return outcome;
-      await pause(retryDelayMs(outcome, failures), signal);
+      if (typeof news === "object") return news;
     }
     return undefined;
   }

@@ -44,7 +44,7 @@ export interface ScheduleOptions {
   hungAfter?: number;
   /**
    * How late the next run may begin before the job is reported as overdue; at most 366 days. Default: half a period,
-   * and an hour at most. Below format version 9, it only logs a warning.
+   * and an hour at most.
    */
   overdueAfter?: number;
   /** How long to wait for the job's lock. Then the run is skipped, with a warning. Default: until the period ends. */

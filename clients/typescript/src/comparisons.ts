@@ -92,6 +92,7 @@ export class Comparisons {
 
   #apply(sender: "loop" | "thread", outcome: Outcome<Compared>): void {
     if (this.#inFlight === sender) this.#inFlight = undefined;
+    if (outcome.kind === "rejected") this.#session.rejectRequestsIfTooOld(outcome);
     if (outcome.kind !== "done") return;
     const { differences, lost, released, repeat } = outcome.body;
     this.#differences = differences;

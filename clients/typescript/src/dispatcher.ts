@@ -3,7 +3,7 @@ import type { LockRequest } from "./request.js";
 import { retryDelayMs } from "./servers.js";
 import type { Session } from "./session.js";
 import { pause } from "./waiting.js";
-import { calls, type Failure, type Granted, type Outcome } from "./wire.js";
+import { calls, type Failure } from "./wire.js";
 
 /** The requests for one name that have no reply yet. */
 type Queue = Set<LockRequest>;
@@ -21,7 +21,7 @@ export class Dispatcher {
     this.#session = session;
     this.#outbox = new Outbox(session.pool, "acquire", {
       countLocks: (queue) => this.#batchOf(queue).reduce((sum, { names }) => sum + names.length, 0),
-      send: async (queues) => (session.news.isSupported ? this.#attempt(queues) : []),
+      send: (queues) => this.#attempt(queues),
     });
   }
 
@@ -38,14 +38,12 @@ export class Dispatcher {
 
   /** After a failure, the name has requests of its own, so that it delays no other again. */
   async #drain(name: string, queue: Queue): Promise<void> {
-    const { news, pool } = this.#session;
+    const { pool } = this.#session;
     this.#queues.set(name, queue);
     let failures = 0;
     while (queue.size > 0 && !this.#session.ending) {
       const failure =
-        failures === 0 && news.isSupported
-          ? await this.#outbox.send(queue)
-          : (await pool.run("acquire", () => this.#attempt([queue])))[0];
+        failures === 0 ? await this.#outbox.send(queue) : (await pool.run("acquire", () => this.#attempt([queue])))[0];
       if (failure) await pause(retryDelayMs(failure, failures++));
       else failures = 0;
     }
@@ -58,7 +56,9 @@ export class Dispatcher {
     const requests = batches.flat();
     if (requests.length === 0 || this.#session.ending) return [];
     const bodies = requests.map((request) => request.beginAttempt());
-    for (const [index, outcome] of (await this.#send(bodies, queues.length > 1)).entries()) {
+    const { servers, opened } = this.#session;
+    const outcomes = await servers.sendShared(calls.acquireMany(opened, bodies, queues.length > 1));
+    for (const [index, outcome] of outcomes.entries()) {
       const request = requests[index] as LockRequest;
       request.endAttempt(outcome);
       if (outcome.kind === "failed") continue;
@@ -68,15 +68,7 @@ export class Dispatcher {
     return batches.map((batch) => batch.find(({ failure }) => failure)?.failure);
   }
 
-  async #send(bodies: object[], hasSeveralNames: boolean): Promise<Outcome<Granted>[]> {
-    const { servers, opened, news } = this.#session;
-    if (!news.isSupported) return Promise.all(bodies.map((body) => servers.send(calls.acquire(opened, body, 0))));
-    const outcomes = await servers.sendShared(calls.acquireMany(opened, bodies, hasSeveralNames));
-    if (!outcomes) news.markUnsupported();
-    return outcomes ?? [];
-  }
-
   #batchOf(queue: Queue): LockRequest[] {
-    return chooseBatch(queue, ({ names }) => names.length, this.#session.news.isSupported ? BATCH_LOCKS_MAX : 1);
+    return chooseBatch(queue, ({ names }) => names.length, BATCH_LOCKS_MAX);
   }
 }

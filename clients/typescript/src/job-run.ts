@@ -1,6 +1,6 @@
 import { hostname } from "node:os";
 import { type Claim, demand, type Job } from "./arguments.js";
-import { backoffMs, now, utcOffsets, zoneName } from "./clock.js";
+import { backoffMs, utcOffsets, zoneName } from "./clock.js";
 import { OutcomeUnknownError, RequestError, UnavailableError } from "./errors.js";
 import type { Holding, Issuer, Nesting } from "./holding.js";
 import { explainWrongSettings, SessionOpener } from "./opener.js";
@@ -43,11 +43,7 @@ export class JobRun implements Issuer {
   #pending: RunId | undefined;
   #failure: Failure | undefined;
   #cancelLimit: Cancel | undefined;
-  /** The fields of a start that only a server with a `hold` in its plan accepts. */
-  #newerFields: object = {};
   #holdMs = 0;
-  /** The end of `startWait`, if the server does not enforce it. */
-  #waitUntil = Infinity;
 
   constructor(backend: RemoteBackend, claim: Claim, job: Job, signal: OwnSignal) {
     this.settings = backend.settings;
@@ -64,15 +60,10 @@ export class JobRun implements Issuer {
     this.#limitAfter(0);
     try {
       const plan = await this.#send(calls.planJob(this.#serverName, this.#job));
-      if (plan.kind === "rejected") {
-        this.#allowFallback(plan.rejection);
-        this.#adaptToOlderServer();
-        return undefined;
-      }
+      if (plan.kind === "rejected") throw this.#explain(plan.rejection);
       if (plan.body.warning) this.#warnWithoutPrefix(plan.body.warning);
       if (plan.body.needs_time_zone) this.#useLocalZone();
-      if (typeof plan.body.hold === "number") this.#useNewerFields(plan.body.hold * 1000);
-      else this.#adaptToOlderServer();
+      this.#holdMs = Math.min(plan.body.hold * 1000, HOLD_MS);
       this.#opener = new SessionOpener(this.#backend.servers, this.#sessionSettings(plan.body.ttl * 1000));
       holding = await this.#start(this.#opener, nesting);
       return holding;
@@ -125,26 +116,6 @@ export class JobRun implements Issuer {
     this.#job = { ...this.#job, timeZone };
   }
 
-  #useNewerFields(plannedHoldMs: number): void {
-    const { schedule, timeZone, overdueAfter, startWait = Infinity } = this.#job;
-    this.#holdMs = Math.min(plannedHoldMs, HOLD_MS);
-    this.#newerFields = {
-      hold: this.#holdMs / 1000,
-      wait: startWait < Infinity ? Math.ceil(startWait) / 1000 : undefined,
-      overdue_after: overdueAfter && overdueAfter / 1000,
-      utc_offsets: schedule && !timeZone ? utcOffsets() : undefined,
-    };
-  }
-
-  #adaptToOlderServer(): void {
-    const { overdueAfter, startWait = Infinity } = this.#job;
-    this.#waitUntil = now() + startWait;
-    if (!overdueAfter) return;
-    this.settings.warn(
-      `overdueAfter of the job ${this.#claim.names[0]} is ignored: upgrade the servers, and raise them to format version 9`,
-    );
-  }
-
   /** A start has no `lock_delay`. The work gets the same time to stop if its loss is reported that much earlier. */
   #sessionSettings(plannedTtlMs: number): Settings {
     const { lockDelay = this.settings.lockDelay } = this.#claim;
@@ -173,8 +144,7 @@ export class JobRun implements Issuer {
       if (reply.kind === "rejected") {
         const { rejection } = reply;
         session.noteRejection(rejection);
-        if (!["session_ended", "request_finished", "lost"].includes(rejection.code))
-          return this.#allowFallback(rejection);
+        if (!["session_ended", "request_finished", "lost"].includes(rejection.code)) throw this.#explain(rejection);
       } else if (reply.body.grant) {
         this.#pending = id;
         await session.awaitValidity(signal);
@@ -182,8 +152,9 @@ export class JobRun implements Issuer {
         if (holding && reply.body.scheduled_at) holding.scheduledAt = Date.parse(reply.body.scheduled_at);
         if (holding) return holding;
       } else {
+        if (typeof reply.body.retry_after !== "number") throw toError({ status: 409, code: "held" });
         continuation = reply.body.continuation;
-        pauseMs = this.#pauseOrSkip(reply.body);
+        pauseMs = reply.body.retry_after * 1000;
         // An outage can begin at the end of one hold, and the first response after it takes another.
         this.#limitAfter(pauseMs + 2 * this.#holdMs);
       }
@@ -193,20 +164,21 @@ export class JobRun implements Issuer {
     }
   }
 
-  /** Returns the milliseconds until the next start, or throws `LockHeldError`. */
-  #pauseOrSkip({ retry_after, message }: Started): number {
-    if (typeof retry_after === "number") {
-      const leftMs = this.#waitUntil - now();
-      if (leftMs > 0) return Math.min(retry_after * 1000, leftMs);
-      this.#warnWithoutPrefix(`a run of a job is skipped, because it could not begin within startWait: ${message}`);
-    }
-    throw toError({ status: 409, code: "held" });
-  }
-
   async #sendStart(id: RunId, { outers }: Nesting, continuation: string | undefined): Promise<Reply<Started>> {
     const { note = this.settings.note, ownerPrefix } = this.#claim;
     const under = outers.findLast((outer) => outer.isValid)?.lease;
-    const fields = { owner: `${ownerPrefix}1`, host: hostname(), note, under, continuation, ...this.#newerFields };
+    const { schedule, timeZone, overdueAfter, startWait = Infinity } = this.#job;
+    const fields = {
+      owner: `${ownerPrefix}1`,
+      host: hostname(),
+      note,
+      under,
+      continuation,
+      hold: this.#holdMs / 1000,
+      wait: startWait < Infinity ? Math.ceil(startWait) / 1000 : undefined,
+      overdue_after: overdueAfter && overdueAfter / 1000,
+      utc_offsets: schedule && !timeZone ? utcOffsets() : undefined,
+    };
     // It outlasts a move. Otherwise the late keep-alives of a slow server could end each attempt before its response.
     const longPoll = continuation ? { holdMs: this.#holdMs, onMove() {} } : {};
     const reply = await this.#send({ ...calls.startJob(id, this.#job, fields), ...longPoll }, id);
@@ -232,18 +204,9 @@ export class JobRun implements Issuer {
     }
   }
 
-  /** Throws unless the server has no jobs, and the call needs none. */
-  #allowFallback(rejection: Rejection): undefined {
-    const { every, retries, hungAfter, overdueAfter, rerun } = this.#job;
-    const isOnlyInterval = every && !retries && !hungAfter && !rerun;
-    if (rejection.status === 400 && (!isOnlyInterval || overdueAfter)) throw new TypeError(rejection.detail);
-    if (![404, 405, 501].includes(rejection.status))
-      throw toError(this.settings.prefix.removeFromRejection(rejection, this.#claim.names));
-    if (isOnlyInterval) return;
-    throw new RequestError(
-      "not_supported",
-      "the server does not support once() with a cron expression, retries, hungAfter or rerun: upgrade the servers, and raise them to format version 6",
-    );
+  #explain(rejection: Rejection): Error {
+    if (rejection.status === 400) return new TypeError(rejection.detail);
+    return toError(this.settings.prefix.removeFromRejection(rejection, this.#claim.names));
   }
 
   /** Throws unless a limit has refused the session, and a lock in that of the client does the same as the job. */

@@ -2,7 +2,7 @@ import { now } from "./clock.js";
 import { retryDelayMs } from "./servers.js";
 import type { Session } from "./session.js";
 import { after, detach, Mailbox, pause } from "./waiting.js";
-import { calls, HOLD_MS, lacksRoute, type News, type Outcome } from "./wire.js";
+import { calls, HOLD_MS, type News, type Outcome } from "./wire.js";
 
 /** How long a key may be refused before the waiters are told, because its file may be replaced late. */
 const REFUSAL_MAX_MS = 10_000;
@@ -13,7 +13,7 @@ const LATE_MS = 1000;
 export class NewsReader {
   readonly #session: Session;
   readonly #wakeup = new Mailbox<true>();
-  #cursor: string | undefined;
+  #cursor: string;
   /** Whether a request is open that goes on after a move. */
   #hasLastingPoll = false;
   #running: AbortController | undefined;
@@ -21,11 +21,6 @@ export class NewsReader {
   constructor(session: Session) {
     this.#session = session;
     this.#cursor = session.opened.cursor;
-  }
-
-  /** False with an older server, where each waiter holds a request of its own. */
-  get isSupported(): boolean {
-    return this.#cursor !== undefined;
   }
 
   /** Must follow each new request or grant. */
@@ -42,24 +37,17 @@ export class NewsReader {
     this.#running = undefined;
   }
 
-  markUnsupported(): void {
-    this.#cursor = undefined;
-    this.stop();
-    this.#session.wakeRequests();
-  }
-
   async #read(signal: AbortSignal): Promise<void> {
     let failures = 0;
     let refusedAt: number | undefined;
-    while (this.#cursor !== undefined && !signal.aborted) {
+    while (!signal.aborted) {
       if (this.#session.isIdle) {
         refusedAt = undefined;
         await this.#wakeup.take(Infinity);
         continue;
       }
-      const outcome = await this.#poll(this.#cursor, signal);
+      const outcome = await this.#poll(signal);
       if (!outcome || signal.aborted) continue;
-      if (lacksRoute(outcome)) return this.markUnsupported();
       if (outcome.kind === "done") {
         failures = 0;
         refusedAt = undefined;
@@ -69,6 +57,8 @@ export class NewsReader {
         this.#session.noteRejection(outcome.rejection);
         refusedAt ??= now();
         if (now() > refusedAt + REFUSAL_MAX_MS) this.#session.wakeRequests();
+        // After the waking, whose message would replace this one.
+        this.#session.rejectRequestsIfTooOld(outcome);
       } else if (outcome.isOverload) {
         // Only their own requests can bring the waiters their grants.
         this.#session.wakeRequests();
@@ -81,14 +71,14 @@ export class NewsReader {
    * Delivers the news of one request. Returns nothing at a move, and when the response is late. A late request goes on,
    * and so does one at a move, as its server may only be slow.
    */
-  #poll(cursor: string, signal: AbortSignal): Promise<Outcome<News> | undefined> {
+  #poll(signal: AbortSignal): Promise<Outcome<News> | undefined> {
     const { servers, opened } = this.#session;
     const isLasting = !this.#hasLastingPoll;
     this.#hasLastingPoll = true;
     return new Promise((resolve) => {
       const onMove = isLasting ? () => resolve(undefined) : undefined;
       const cancelTimer = after(HOLD_MS + LATE_MS, () => resolve(undefined));
-      void servers.send({ ...calls.wait(opened, cursor), onMove }, signal).then((outcome) => {
+      void servers.send({ ...calls.wait(opened, this.#cursor), onMove }, signal).then((outcome) => {
         cancelTimer();
         if (isLasting) this.#hasLastingPoll = false;
         if (outcome.kind === "done" && !signal.aborted) this.#deliver(outcome.body);
@@ -103,6 +93,6 @@ export class NewsReader {
     this.#session.applyNotices(news);
     if (news.resync) this.#session.wakeRequests();
     for (const { owner } of news.changed ?? []) requests.get(owner)?.news.put("changed");
-    for (const granted of news.granted) requests.get(granted.owner)?.news.put(granted);
+    for (const granted of news.granted) requests.get(granted.owner)?.news.put({ kind: "done", body: granted });
   }
 }

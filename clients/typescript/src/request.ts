@@ -18,7 +18,7 @@ export class LockRequest {
   /** From the dispatcher. `changed` means that the session has ended. */
   readonly replies = new Mailbox<Reply<Granted> | "changed">();
   /** From the session. News can come before the reply. */
-  readonly news = new Mailbox<Granted | "changed">();
+  readonly news = new Mailbox<Reply<Granted> | "changed">();
   /** Whether it waits for its first attempt, in a session that has not ended. */
   isUnsent = true;
   isInFlight = false;

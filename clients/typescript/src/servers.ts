@@ -4,16 +4,7 @@ import { ExtraHeaders } from "./headers.js";
 import { Route } from "./route.js";
 import { type Access, type Address, isTransferable, type Warn } from "./settings.js";
 import type { Signal } from "./signals.js";
-import {
-  type Call,
-  type Failure,
-  interpret,
-  interpretResult,
-  lacksRoute,
-  type Outcome,
-  type SharedCall,
-  toCause,
-} from "./wire.js";
+import { type Call, type Failure, interpret, interpretResult, type Outcome, type SharedCall, toCause } from "./wire.js";
 
 const SAME_WARNING_INTERVAL_MS = 60_000;
 /** How long an unknown session explains why calls fail: longer than their pauses. */
@@ -106,11 +97,11 @@ export class Servers {
     return { kind: "failed", error: toCause(outcome.rejection), mayBeExecuted: false, pauseMs: 0 };
   }
 
-  /** One attempt, with an outcome for each entry. Returns nothing if the server is too old for the route. */
-  async sendShared<T>(call: SharedCall<T>): Promise<Outcome<T>[] | undefined> {
+  /** One attempt, with an outcome for each entry. */
+  async sendShared<T>(call: SharedCall<T>): Promise<Outcome<T>[]> {
     const { moves } = this;
     const whole = await this.send(call);
-    if (whole.kind !== "done") return lacksRoute(whole) ? undefined : call.body.requests.map(() => whole);
+    if (whole.kind !== "done") return call.body.requests.map(() => whole);
     const outcomes = whole.body.results.map(interpretResult);
     for (const outcome of outcomes) {
       if (outcome.kind === "failed") this.#recordFailure(outcome, call, moves);

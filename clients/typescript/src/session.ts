@@ -21,10 +21,12 @@ import {
   type Cancellation,
   calls,
   type Granted,
+  isTooOld,
   isUnknown,
   type Notices,
   type Opened,
   type Outcome,
+  type Rejected,
   type Rejection,
   type Released,
   type Reply,
@@ -73,8 +75,6 @@ export class Session implements Issuer {
   readonly #keepAlives: KeepAlives;
   readonly #thread: ThreadTask | undefined;
   #isAbandoned = false;
-  /** False with an older server. */
-  #canShareReleases = true;
   #validUntil = 0;
   /** Whether a check has failed since the last renewal. That can be later than the thread has received the next. */
   #wasInvalid = false;
@@ -136,6 +136,11 @@ export class Session implements Issuer {
   /** Makes all waiting requests ask the server again. */
   wakeRequests(): void {
     for (const request of this.requests.values()) request.news.put("changed");
+  }
+
+  /** Their callers then cancel them. Grants stay, because the keep-alives also report losses. */
+  rejectRequestsIfTooOld(reply: Rejected): void {
+    if (isTooOld(reply)) for (const request of this.requests.values()) request.news.put(reply);
   }
 
   /** Returns nothing for a grant that is over when it arrives. */
@@ -245,6 +250,11 @@ export class Session implements Issuer {
   /** Only the first attempt shares a request, so that a release that fails delays no other again. */
   async #deliverRelease(target: Target): Promise<Reply<Released> | undefined> {
     const first = await this.#releases.send(target);
+    if (first?.kind === "rejected" && isTooOld(first)) {
+      // The keep-alives would hold the lock for ever. A loss matters more to the caller than the server's age.
+      const last = await this.deliver(calls.release(target));
+      return last?.kind === "rejected" ? last : first;
+    }
     let isUncertain = first !== undefined && isUnknown(first);
     const reply =
       (first && (await replyOrPause(first, 0))) ??
@@ -260,7 +270,7 @@ export class Session implements Issuer {
     do outcome = await this.#releases.send(cancellation);
     while (outcome?.kind === "failed" && outcome.isSlow);
     return (
-      (outcome && (await replyOrPause(outcome, 0))) ??
+      (outcome && !isTooOld(outcome) ? await replyOrPause(outcome, 0) : undefined) ??
       (await this.#repeat("cancel", this.#releaseCall(cancellation), () => !this.ending))
     );
   }
@@ -271,14 +281,12 @@ export class Session implements Issuer {
 
   /** Returns no outcomes if it leaves the entries to requests of their own. */
   async #sendReleases(entries: (Target | Cancellation)[]): Promise<Outcome<Released>[]> {
-    if (this.ending || !this.#canShareReleases) return [];
+    if (this.ending) return [];
     if (entries[0] && entries.length === 1) return [await this.servers.send(this.#releaseCall(entries[0]))];
-    const outcomes = await this.servers.sendShared(calls.releaseMany(this.opened, entries));
-    if (!outcomes) this.#canShareReleases = false;
-    return outcomes ?? [];
+    return await this.servers.sendShared(calls.releaseMany(this.opened, entries));
   }
 
-  /** A server without jobs takes a release alone for a success. */
+  /** If a lock with a delay replaces a job, the server takes a release alone for a success. */
   async #reportInNote(
     { name, target, note = this.settings.note }: Holding,
     { outcome, detail = "not begun" }: RunEnd,

@@ -6,8 +6,7 @@ import { type CycleMember, DeadlockError, type Holder, LockHeldError, type Probl
 export type LockToken = { name: string; token: number };
 export type Notices = { lost?: (LockToken & Problem)[]; recalled?: (LockToken & Problem & { within: number })[] };
 export type Renewed = Notices & { valid_for: number; expires_in?: number; compare?: boolean };
-/** An older server returns no `cursor`. */
-export type Opened = Renewed & { id: string; session: string; ttl: number; cursor?: string };
+export type Opened = Renewed & { id: string; session: string; ttl: number; cursor: string };
 /** The grant of a release or renewal. */
 export type Target = { lease: string; name: string | undefined };
 export type Cancellation = { request_id: string; names: string[] };
@@ -20,13 +19,11 @@ export type Compared = { differences: Difference[]; lost: number[]; released: nu
 export type View = { holders: Holder[]; cursor: string };
 export type Released = { released: boolean };
 export type Result<T> = { grant: T } | { release: T } | { error: Rejection };
-/** Below format version 9, there is no `hold`. */
-export type Plan = { ttl: number; warning?: string; hold?: number; needs_time_zone?: boolean };
+export type Plan = { ttl: number; warning?: string; hold: number; needs_time_zone?: boolean };
 export type Started = {
   started: boolean;
   grant?: Granted;
   scheduled_at?: string;
-  message?: string;
   warning?: string;
   retry_after?: number;
   continuation?: string;
@@ -65,7 +62,8 @@ export interface Failure {
   rejection?: Rejection;
 }
 
-export type Reply<T> = { kind: "done"; body: T } | { kind: "rejected"; rejection: Rejection };
+export type Rejected = { kind: "rejected"; rejection: Rejection };
+export type Reply<T> = { kind: "done"; body: T } | Rejected;
 export type Outcome<T> = Reply<T> | Failure;
 export type HttpResponse = { kind: "response"; status: number; location: string | undefined; text: string };
 
@@ -81,6 +79,10 @@ export interface Call<T> {
   isOptional?: boolean;
   /** Called at a move, which otherwise ends a request that is held back. */
   onMove?: () => void;
+  /** Only a server that is too old answers it with 404 or 405. */
+  isAlwaysFound?: boolean;
+  /** Only a server that is too old leaves this out of a success. */
+  requiredField?: string;
   isSuccess(body: Partial<T>): boolean;
 }
 
@@ -91,11 +93,20 @@ export interface SharedCall<T> extends Call<{ results: Result<T>[] }> {
 
 export const HOLD_MS = 5000;
 const hold = HOLD_MS / 1000;
+const TOO_OLD: Rejected = {
+  kind: "rejected",
+  rejection: {
+    status: 501,
+    code: "not_supported",
+    detail: "the server is too old for this client (upgrade the servers first)",
+  },
+};
 
 export const calls = {
   open: (ttl: number, note: string): Call<Opened> => ({
     path: "sessions",
     body: { ttl, note },
+    requiredField: "cursor",
     isSuccess: (body) => typeof body.session === "string" && typeof body.valid_for === "number",
   }),
   keepAlive: ({ id, session }: Opened): Call<Renewed> => ({
@@ -106,6 +117,7 @@ export const calls = {
   }),
   compare: ({ id, session }: Opened, comparison: Partial<Comparison>): Call<Compared> => ({
     path: `sessions/${id}/compare`,
+    isAlwaysFound: true,
     isOptional: true,
     body: { session, ...comparison },
     isSuccess: ({ differences, lost, released, repeat }) =>
@@ -119,26 +131,23 @@ export const calls = {
   }),
   wait: ({ id, session }: Opened, after: string): Call<News> => ({
     path: `sessions/${id}/wait`,
+    isAlwaysFound: true,
     body: { session, after, hold },
     holdMs: HOLD_MS,
     isSuccess: (body) => typeof body.cursor === "string" && Array.isArray(body.granted),
   }),
   acquireMany: ({ id, session }: Opened, requests: object[], hasSeveralNames: boolean): SharedCall<Granted> => ({
     path: `sessions/${id}/acquire`,
+    isAlwaysFound: true,
     body: { session, requests },
     headers: hasSeveralNames ? { "tenure-independent": "true" } : undefined,
     isSuccess: ({ results }) => hasResults(results, requests.length, isGranted),
   }),
   releaseMany: ({ id, session }: Opened, requests: (Target | Cancellation)[]): SharedCall<Released> => ({
     path: `sessions/${id}/release`,
+    isAlwaysFound: true,
     body: { session, requests },
     isSuccess: ({ results }) => hasResults(results, requests.length, isReleased),
-  }),
-  acquire: ({ session }: Opened, request: object, holdMs: number): Call<Granted> => ({
-    path: "acquire",
-    body: { ...request, session, hold: holdMs / 1000 },
-    holdMs,
-    isSuccess: isGranted,
   }),
   release: (body: object): Call<Released> => ({
     path: "release",
@@ -157,11 +166,14 @@ export const calls = {
   }),
   planJob: (name: string, job: Job): Call<Plan> => ({
     path: `jobs/${encodeURIComponent(name)}/plan`,
+    isAlwaysFound: true,
     body: scheduleOf(job),
+    requiredField: "hold",
     isSuccess: ({ ttl }) => typeof ttl === "number",
   }),
   startJob: ({ name, ...id }: RunId, { retries, hungAfter, rerun, ...job }: Job, fields: object): Call<Started> => ({
     path: `jobs/${encodeURIComponent(name)}/start`,
+    isAlwaysFound: true,
     body: { ...id, ...scheduleOf(job), retries, hung_after: hungAfter && hungAfter / 1000, rerun, ...fields },
     isSuccess: ({ started, grant }) => (grant ? isGranted(grant) : started === false),
   }),
@@ -215,8 +227,10 @@ export function tokensOf(granted: Granted): LockToken[] {
 export function interpret<T>({ status, location, text }: HttpResponse, call: Call<T>): Outcome<T> {
   try {
     const body = JSON.parse(text);
-    if (status < 300 && call.isSuccess(body)) return { kind: "done", body };
-    if (status >= 400 && body.type.startsWith("urn:tenure:")) return interpretRejection({ ...body, status });
+    if (status < 300 && call.isSuccess(body))
+      return call.requiredField && body[call.requiredField] === undefined ? TOO_OLD : { kind: "done", body };
+    if (status >= 400 && body.type.startsWith("urn:tenure:"))
+      return call.isAlwaysFound && [404, 405].includes(status) ? TOO_OLD : interpretRejection({ ...body, status });
   } catch {
     // It is no JSON, or has another shape.
   }
@@ -232,6 +246,8 @@ export function interpretResult<T>(result: Result<T>): Outcome<T> {
 
 function interpretRejection(rejection: Rejection): Outcome<never> {
   const { status, limit, reason, retry_after = 1 } = rejection;
+  // No caller can add a field to a request.
+  if (status === 400 && reason === "unknown") return TOO_OLD;
   if (status === 429 && limit === "requests_per_second") {
     // A pause of 0 would turn the backoff off.
     const pauseMs = Math.max(retry_after * 1000, 1);
@@ -249,9 +265,9 @@ export function isUnknown(outcome: Outcome<unknown>): boolean {
   return outcome.kind === "rejected" && outcome.rejection.code === "bug";
 }
 
-/** Whether the server is too old for a route of the session. */
-export function lacksRoute(outcome: Outcome<unknown>): boolean {
-  return outcome.kind === "rejected" && [404, 405].includes(outcome.rejection.status);
+/** Not by identity, because an outcome from the renewal thread is a copy. */
+export function isTooOld(outcome: Outcome<unknown> | undefined): boolean {
+  return outcome?.kind === "rejected" && outcome.rejection.detail === TOO_OLD.rejection.detail;
 }
 
 /** A rejection as the cause of another error. */

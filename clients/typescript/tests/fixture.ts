@@ -183,6 +183,12 @@ export class FaultProxy {
   }
 }
 
+/** A fault that responds with an error of Tenure. */
+export function rejectWith(status: number, code: string, fields: object = {}): (exchange: Exchange) => unknown {
+  return ({ response }) =>
+    response.writeHead(status).end(JSON.stringify({ type: `urn:tenure:${code}`, code, ...fields }));
+}
+
 export async function listen(listener: Listener): Promise<string> {
   await once(listener.listen(0, "127.0.0.1"), "listening");
   return `http://127.0.0.1:${(listener.address() as AddressInfo).port}`;

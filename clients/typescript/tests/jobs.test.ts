@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { hostname } from "node:os";
 import { type TestContext, test } from "node:test";
 import { ClientClosedError, type Grant } from "../src/index.js";
-import { aborted, type Exchange, eventually, FaultProxy, Server } from "./fixture.js";
+import { aborted, type Exchange, eventually, FaultProxy, rejectWith, Server } from "./fixture.js";
 
 const server = await Server.start();
 const HOUR = 3_600_000;
@@ -16,11 +16,6 @@ async function connect(t: TestContext) {
 
 async function lastRun(name: string): Promise<Record<string, string>> {
   return ((await server.call(`jobs/${name}`)) as { runs: Record<string, string>[] }).runs[0] ?? {};
-}
-
-function rejectWith(status: number, code: string) {
-  return ({ response }: Exchange) =>
-    response.writeHead(status).end(JSON.stringify({ type: `urn:tenure:${code}`, code }));
 }
 
 test("each start has a session of its own, which ends after a run and after a skip", async (t) => {
@@ -51,10 +46,24 @@ test("interval uses the session of the client if it gets no other", async (t) =>
   await other.release();
 });
 
+test("at the limit of sessions, an interval is a lock with a delay, whose failure is recorded", async (t) => {
+  const { proxy, locks } = await connect(t);
+  await locks.withLock("opening", () => {});
+  proxy.faults.sessions = rejectWith(429, "limit", { limit: "sessions" });
+  proxy.once("renew", rejectWith(401, "unauthenticated"));
+  await assert.rejects(
+    locks.once("delayed", HOUR, () => Promise.reject(new RangeError())),
+    RangeError,
+  );
+  assert.deepEqual([proxy.acquires.at(-1)?.at_least, (await lastRun("delayed")).outcome], [3240, "failed"]);
+  await locks.once("delayed", HOUR, never);
+});
+
 test("wrong schedule is rejected by name", async (t) => {
   const locks = server.client(t);
   await assert.rejects(locks.once("wrong", "61 * * * *", never), /TypeError.*schedule/);
   await assert.rejects(locks.once("wrong", LEAP_DAY, { timeZone: "Mars/Base" }, never), /TypeError.*Mars/);
+  await assert.rejects(locks.once("wrong", 1e15, never), /TypeError.*every/);
   await assert.rejects(locks.once("wrong", HOUR, { retries: 11 }, never), /TypeError.*retries/);
   await assert.rejects(locks.once("wrong", HOUR, { startWait: -1 }, never), /TypeError.*startWait/);
   for (const overdueAfter of [0, 367 * 24 * HOUR])
@@ -152,16 +161,14 @@ test("waiting starts block no other call, and a signal frees their places", asyn
   assert.deepEqual(locks.warnings, []);
 });
 
-test("client ends the wait if the plan has no hold", async (t) => {
-  const { proxy, locks } = await connect(t);
-  proxy.faults.plan = ({ response }) => response.end('{"ttl":600}');
-  await using _ = await server.client(t).lock("polled");
+test("start is skipped with a warning after startWait", async (t) => {
+  const locks = server.client(t);
+  await using _ = await server.client(t).lock("impatient");
   for (const startWait of [0, 200]) {
-    await locks.once("polled", LEAP_DAY, { startWait, overdueAfter: HOUR }, never);
-    assert.match(locks.warnings.splice(0).join(), /format version 9.*startWait: polled/);
-    await server.waitForQueue("polled", 0);
+    await locks.once("impatient", LEAP_DAY, { startWait }, never);
+    assert.match(locks.warnings.splice(0).join(), /impatient/);
+    await server.waitForQueue("impatient", 0);
   }
-  for (const { body } of proxy.sent("start")) assert.doesNotMatch(Object.keys(body).join(), /hold|wait|overdue|utc/);
 });
 
 test("new job takes the local zone, and an existing one keeps its own", async (t) => {
@@ -252,23 +259,3 @@ test("atMost records a run as stopped, even if the event loop is blocked", async
   await server.waitUntilFree("hanging");
   assert.equal((await lastRun("hanging")).outcome, "stopped");
 });
-
-for (const [verb, status] of [
-  ["plan", 404],
-  ["start", 501],
-] as const) {
-  test(`after ${status} at the ${verb}, an interval is a lock with a delay`, async (t) => {
-    const { proxy, locks } = await connect(t);
-    const name = `older-${verb}`;
-    proxy.faults[verb] = rejectWith(status, "not_supported");
-    proxy.once("renew", rejectWith(401, "unauthenticated"));
-    await assert.rejects(
-      locks.once(name, HOUR, () => Promise.reject(new RangeError())),
-      RangeError,
-    );
-    assert.deepEqual([proxy.acquires[0]?.at_least, (await lastRun(name)).outcome], [3240, "failed"]);
-    await locks.once(name, HOUR, { startWait: 0, overdueAfter: HOUR }, never);
-    await assert.rejects(locks.once(name, LEAP_DAY, never), /format version 6/);
-    await assert.rejects(locks.once(name, HOUR, { rerun: true }, never), /format version 6/);
-  });
-}

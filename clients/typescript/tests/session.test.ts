@@ -16,7 +16,8 @@ test("renewal that was received in time but is applied late wakes the requests",
   const sent = new Promise<(outcome: object) => void>((resolve) =>
     t.mock.method(servers, "send", () => new Promise(resolve)),
   );
-  const session = new Session(servers, settings, { id: "1", session: "s", ttl: 15, valid_for: 15 }, now() - 10_000);
+  const opened = { id: "1", session: "s", ttl: 15, valid_for: 15, cursor: "0" };
+  const session = new Session(servers, settings, opened, now() - 10_000);
   t.after(() => session.abandon());
   const wake = t.mock.method(session, "wakeRequests");
   const respond = await inForeground(sent);

@@ -94,15 +94,6 @@ test("later caller does not pass an entry that has failed", async (t) => {
   await first;
 });
 
-test("older server is asked for a shared release only once", async (t) => {
-  const { proxy, lockAll, sizes } = await connect(t);
-  proxy.once("release", ({ response }) =>
-    response.writeHead(404).end('{"type":"urn:tenure:not_found","code":"not_found"}'),
-  );
-  for (const _ of [1, 2]) await releaseAll(await lockAll("older", 2));
-  assert.deepEqual(sizes("release"), [2, 1, 1, 1, 1]);
-});
-
 test("locks work under fake timers that were installed before the import", async (t) => {
   const source = `(await import("node:test")).mock.timers.enable();
     const { Tenure } = await import("${new URL("../src/index.js", import.meta.url)}");
