@@ -13,9 +13,6 @@ final class AcquireBatch implements Pool.Sender {
     /** That of each caller when it was sent. */
     private final List<Ticket> tickets = new ArrayList<>();
 
-    private Session session;
-    private boolean isForOlderServer;
-
     AcquireBatch(Client client, List<NameQueue> queues) {
         this.client = client;
         this.queues = queues;
@@ -33,36 +30,31 @@ final class AcquireBatch implements Pool.Sender {
             client.scheduler().after(0, this::putBack);
             return null;
         }
-        session = client.session().orElse(null);
+        Session session = client.session().orElse(null);
         if (session != null) {
             queues.forEach(queue -> queue.moveTo(this, callers));
         }
         if (callers.isEmpty()) {
             return null;
         }
-        isForOlderServer = !session.news().isSupported();
-        Request request = isForOlderServer ? callers.get(0).beginSingleAttempt(session, 0) : beginAttempts();
+        Request request = beginAttempts(session);
         callers.forEach(caller -> tickets.add(caller.ticket()));
         return request;
     }
 
     @Override
     public void receive(Response response, Servers.Attempt attempt) {
-        if (!isForOlderServer && response.isUnknownRoute()) {
-            session.news().fallBack();
-        } else {
-            for (int index = 0; index < tickets.size(); index++) {
-                Response result = isForOlderServer ? response : response.result(index, "grant");
-                attempt.leaveIfFailed(result);
-                callers.get(index).receive(tickets.get(index), result);
-            }
+        for (int index = 0; index < tickets.size(); index++) {
+            Response result = response.result(index, "grant");
+            attempt.leaveIfFailed(result);
+            callers.get(index).receive(tickets.get(index), result);
         }
         // After an error this runs again, and the tickets may be in the next request by then.
         tickets.clear();
         queues.forEach(queue -> queue.finish(this));
     }
 
-    private Request beginAttempts() {
+    private Request beginAttempts(Session session) {
         var entries = callers.stream().map(it -> it.beginAttempt(session)).toList();
         var body = session.body(Map.of("requests", entries));
         return new Request(session.path("acquire"), body, 0, this::hasAllResults, queues.size() > 1);

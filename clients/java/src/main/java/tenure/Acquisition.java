@@ -30,8 +30,6 @@ final class Acquisition implements OpenRequest {
     private Ticket ticket;
     /** That of the last attempt, or null. */
     private Failure failure;
-    /** The request that an older server holds back, or null. */
-    private Servers.Attempt heldRequest;
     /** That of the last request that needed one, or null. */
     private volatile Call cancellation;
     /** False if an error, such as a full heap, has ended the call before the request could be cancelled. */
@@ -111,15 +109,7 @@ final class Acquisition implements OpenRequest {
         }
         session.comparisons().open(ticket.number(), this);
         session.news().start();
-        cancelHeldRequest();
         return ticket.beginAttempt(claim.waitNanos() == 0 ? 0 : Math.max(waitLeftNanos(), 1));
-    }
-
-    /** Returns the next attempt for an older server. */
-    Request beginSingleAttempt(Session session, long holdNanos) {
-        Map<String, Object> body = session.body(beginAttempt(session));
-        body.put("hold", Json.seconds(holdNanos));
-        return new Request("/v1/acquire", body, holdNanos, claim::isGrantedBy);
     }
 
     @Override
@@ -230,7 +220,6 @@ final class Acquisition implements OpenRequest {
     /** Drops the request without telling the server. */
     void forgetTicket() {
         if (ticket != null) {
-            cancelHeldRequest();
             client.waiters().forget(this, ticket);
             ticket = null;
         }
@@ -269,16 +258,6 @@ final class Acquisition implements OpenRequest {
         if (isFirst && isBlockedByOwnThread()) {
             setTimer(OWN_LOCK_WARNING_NANOS, this::warnOfOwnLock);
         }
-        if (!ticket.session().news().isSupported()) {
-            holdRequest();
-        }
-    }
-
-    private void holdRequest() {
-        Ticket sent = ticket;
-        Request request = beginSingleAttempt(sent.session(), Request.HOLD_NANOS);
-        heldRequest = client.servers().send(request, response -> receive(sent, response));
-        heldRequest.onMove(this::holdRequest);
     }
 
     private void continueAfterEnd(Response response) {
@@ -354,13 +333,6 @@ final class Acquisition implements OpenRequest {
             ticket.session().comparisons().close(ticket.number());
         }
         forgetTicket();
-    }
-
-    private void cancelHeldRequest() {
-        if (heldRequest != null) {
-            heldRequest.cancel();
-            heldRequest = null;
-        }
     }
 
     private void setTimer(long delayNanos, Runnable task) {

@@ -73,6 +73,9 @@ final class Comparisons {
 
     private void receive(Response response) {
         isInFlight = false;
+        if (response.isUnsupported()) {
+            client.waiters().rejectAll(response);
+        }
         if (!response.isSuccess() || !session.isRenewed()) {
             return;
         }

@@ -28,7 +28,7 @@ final class Holding extends GrantState implements OpenRequest {
     private boolean isReleasedByOther;
     /** What the release reports. Null unless it is the grant of a job. */
     private volatile RunEnd runEnd;
-    /** Also null for a job on a server without jobs. */
+    /** Also null for a job that runs as a lock with a delay. */
     private JobRun run;
 
     Holding(Client client, Session session, long number, Claim claim, Response response) {
@@ -207,7 +207,7 @@ final class Holding extends GrantState implements OpenRequest {
         if (run != null) {
             return run.finish(end, target());
         }
-        // A server without jobs takes a release alone for a success.
+        // For a lock with a delay, the server takes a release alone for a success.
         if (end.equals(RunEnd.FINISHED)) {
             return Call.release(client, session, target());
         }

@@ -35,7 +35,7 @@ public final class JobOptions {
     /** Returns options for a job that is due when 90 % of the interval have passed since its last run began. */
     public static JobOptions every(Duration every) {
         long nanos = Arguments.positiveNanos(every, "every");
-        // Only a server without jobs gets the delay.
+        // The delay is sent only if the run gets no session of its own.
         LockOptions lock = LockOptions.exclusive().atLeast(Duration.ofNanos(nanos / 10 * 9));
         return new JobOptions(Map.of("every", Json.seconds(nanos)), Map.of(), lock, 0, Arguments.FOREVER_NANOS);
     }
@@ -80,7 +80,7 @@ public final class JobOptions {
 
     /**
      * Sets how late a run may begin before the job is reported as overdue: up to 366 days, by default half a period and an
-     * hour at most. Below format version 9 it has no effect, and a call logs a warning.
+     * hour at most.
      */
     public JobOptions overdueAfter(Duration overdueAfter) {
         long nanos = Arguments.positiveNanos(overdueAfter, "overdueAfter");
@@ -141,22 +141,6 @@ public final class JobOptions {
         return start;
     }
 
-    /** For servers below format version 9, which reject the other fields. */
-    Map<String, Object> earlierStartFields() {
-        Map<String, Object> start = new LinkedHashMap<>(schedule);
-        start.putAll(fields);
-        start.remove("overdue_after");
-        return start;
-    }
-
-    boolean hasOverdueAfter() {
-        return fields.containsKey("overdue_after");
-    }
-
-    long waitNanos() {
-        return waitNanos;
-    }
-
     LockOptions lock() {
         return lock;
     }
@@ -165,16 +149,13 @@ public final class JobOptions {
         return ttlNanos > 0 ? Optional.of(ttlNanos) : Optional.empty();
     }
 
-    /** Whether a lock with a delay can replace the job. */
     boolean isOnlyInterval() {
-        Map<String, Object> start = earlierStartFields();
-        start.remove("retries", 0);
-        return start.containsKey("every") && start.size() == 1;
+        return schedule.containsKey("every") && (fields.isEmpty() || fields.equals(Map.of("retries", 0)));
     }
 
     /** Whether a lock with a delay, in the session of the client, would ignore an option. */
     boolean needsOwnSession() {
-        return !isOnlyInterval() || hasOverdueAfter() || ttlNanos > 0 || waitNanos < Arguments.FOREVER_NANOS;
+        return !isOnlyInterval() || ttlNanos > 0 || waitNanos < Arguments.FOREVER_NANOS;
     }
 
     private JobOptions with(String field, Object value) {

@@ -40,7 +40,9 @@ final class NameQueue {
     /** Later callers wait too, so that none passes a caller whose request has failed. */
     void pause(long nanos) {
         if (!isPaused) {
-            sendNextAlone();
+            if (unshared == null) {
+                unshared = new AcquireBatch(client, List.of(this));
+            }
             client.scheduler().after(nanos, () -> {
                 isPaused = false;
                 flush();
@@ -57,21 +59,20 @@ final class NameQueue {
             client.waiters().removeQueue(name, this);
         } else if (client.session().isEmpty()) {
             client.openSession();
-        } else if (unshared != null || hasOlderServer()) {
-            sendNextAlone();
+        } else if (unshared != null) {
             client.pool().submit(unshared);
         } else {
             client.waiters().outbox().add(this);
         }
     }
 
-    /** Those of the next request. For an older server, one caller fills it. */
+    /** Those of the next request. */
     int countLocks() {
         int locks = 0;
         for (Acquisition acquisition : nextCallers()) {
             locks += acquisition.claim().names().size();
         }
-        return hasOlderServer() ? Outbox.LOCKS_MAX : locks;
+        return locks;
     }
 
     /** Moves the next callers to the list of a batch. No others are sent until {@link #finish}. */
@@ -96,7 +97,7 @@ final class NameQueue {
         if (sentIn != null || isPaused) {
             return callers;
         }
-        int room = hasOlderServer() ? 0 : Outbox.LOCKS_MAX;
+        int room = Outbox.LOCKS_MAX;
         for (Acquisition acquisition : pending) {
             room -= acquisition.claim().names().size();
             if (room < 0 && !callers.isEmpty()) {
@@ -105,15 +106,5 @@ final class NameQueue {
             callers.add(acquisition);
         }
         return callers;
-    }
-
-    private void sendNextAlone() {
-        if (unshared == null) {
-            unshared = new AcquireBatch(client, List.of(this));
-        }
-    }
-
-    private boolean hasOlderServer() {
-        return client.session().filter(it -> !it.news().isSupported()).isPresent();
     }
 }

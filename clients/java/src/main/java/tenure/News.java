@@ -7,9 +7,7 @@ final class News {
     private final Client client;
     private final Session session;
     private final Backoff backoff = new Backoff();
-    /** Empty with an older server, which does not have this route. */
     private String cursor;
-
     private long latestPoll;
     /** False while the session is idle, from the end of its last poll. */
     private boolean isPolling;
@@ -27,19 +25,9 @@ final class News {
         }
     }
 
-    boolean isSupported() {
-        return !cursor.isEmpty();
-    }
-
-    /** For the rest of the session, each waiter holds a request of its own. */
-    void fallBack() {
-        cursor = "";
-        client.waiters().repeatAll();
-    }
-
     /** Sends the successor of a poll, unless it has one. The old one goes on: its server may only be slow. */
     private void poll(long previous) {
-        if (previous != latestPoll || !isSupported() || !session.isRenewed()) {
+        if (previous != latestPoll || !session.isRenewed()) {
             return;
         }
         if (isIdle()) {
@@ -67,7 +55,7 @@ final class News {
         if (response.code().equals("session_ended")) {
             session.end(response);
         }
-        if (!session.isRenewed() || !isSupported()) {
+        if (!session.isRenewed()) {
             return;
         }
         if (response.isSuccess()) {
@@ -77,10 +65,10 @@ final class News {
             cursor = response.text("cursor");
             backoff.reset();
             next.run();
-        } else if (response.isUnknownRoute()) {
-            fallBack();
         } else {
-            if (response.isOverload() && client.waiters().hasTicketIn(session)) {
+            if (response.isUnsupported()) {
+                client.waiters().rejectAll(response);
+            } else if (response.isOverload() && client.waiters().hasTicketIn(session)) {
                 // Only their own requests can bring the waiters their grants.
                 client.waiters().repeatAll();
             }

@@ -63,7 +63,6 @@ final class Once {
 
     private Grant acquireWithDelay() {
         run.leave();
-        warnOfOverdueAfter();
         return client.acquire(claim.names(), 0, claim.options(), claim.use()).awaitUninterruptibly();
     }
 
@@ -72,7 +71,10 @@ final class Once {
         try {
             Response plan = run.plan(options.planFields());
             warn(message(plan, "warning"));
-            return plan.isSuccess() ? start(plan) : allowFallback(plan);
+            if (!plan.isSuccess()) {
+                throw toException(plan);
+            }
+            return start(plan);
         } catch (TenureException e) {
             client.reporter().report(listener -> listener.failed(claim.name(), e));
             throw e;
@@ -90,7 +92,7 @@ final class Once {
             Response response = run.start(fields, fields.containsKey("continuation") ? holdNanos(plan) : 0);
             warn(message(response, "warning"));
             if (!response.isSuccess() && !CODES_OF_ENDED_STARTS.contains(response.code())) {
-                return allowFallback(response);
+                throw toException(response);
             }
             Optional<Grant> grant = run.admit(response);
             if (grant.isPresent()) {
@@ -100,7 +102,7 @@ final class Once {
             }
             if (!response.text("started").equals("false")) {
                 backoff.pause();
-            } else if (response.has("retry_after") && awaitRetry(plan, response)) {
+            } else if (response.has("retry_after") && run.awaitRetry(response.nanos("retry_after"))) {
                 fields.put("continuation", response.text("continuation"));
             } else {
                 throw new LockHeldException("held", message(response, "message"), response.holders());
@@ -112,14 +114,8 @@ final class Once {
         ZoneId zone = ZoneId.systemDefault();
         Instant now = Instant.now();
         JobOptions job = plan.text("needs_time_zone").equals("true") ? options.inLocalZone(zone, now) : options;
-        Map<String, Object> fields;
-        if (plan.has("hold")) {
-            fields = job.startFields(zone, now);
-            fields.put("hold", Json.seconds(holdNanos(plan)));
-        } else {
-            fields = job.earlierStartFields();
-            warnOfOverdueAfter();
-        }
+        Map<String, Object> fields = job.startFields(zone, now);
+        fields.put("hold", Json.seconds(holdNanos(plan)));
         fields.putAll(Map.of("owner", claim.use().ownerPrefix + "java", "host", client.host(), "note", client.note()));
         claim.outerLease().ifPresent(lease -> fields.put("under", lease));
         return fields;
@@ -127,23 +123,6 @@ final class Once {
 
     private static long holdNanos(Response plan) {
         return Math.min(plan.nanos("hold"), Request.HOLD_NANOS);
-    }
-
-    /** Returns whether to start again. A server whose plan has {@code hold} ends the wait itself. */
-    private boolean awaitRetry(Response plan, Response skip) {
-        long leftNanos = plan.has("hold") ? Long.MAX_VALUE : options.waitNanos() - (System.nanoTime() - startNanos);
-        if (leftNanos <= 0) {
-            warn("Skipped " + claim.name() + " at the limit of its wait (waitAtMost): " + message(skip, "message"));
-            return false;
-        }
-        return run.awaitRetry(Math.min(skip.nanos("retry_after"), leftNanos));
-    }
-
-    private void warnOfOverdueAfter() {
-        if (options.hasOverdueAfter()) {
-            warn("overdueAfter of " + claim.name()
-                    + " has no effect below format version 9; upgrade the servers, and raise their --format-version");
-        }
     }
 
     private String message(Response response, String field) {
@@ -167,18 +146,9 @@ final class Once {
         return Optional.empty();
     }
 
-    /** Throws unless the server has no jobs, and the call needs none. */
-    private Optional<Grant> allowFallback(Response rejection) {
-        Arguments.require(rejection.status() != 400 || options.isOnlyInterval(), rejection.text("detail"));
-        if (!rejection.isUnknownRoute() && rejection.status() != 501) {
-            throw rejection.toException(claim.names());
-        }
-        if (!options.isOnlyInterval()) {
-            throw new RejectedException(
-                    "not_supported",
-                    "a schedule, retries, hungAfter and rerun need format version 6; "
-                            + "upgrade the servers, and raise their --format-version");
-        }
-        return Optional.empty();
+    private RuntimeException toException(Response rejection) {
+        return rejection.status() == 400 && !options.isOnlyInterval()
+                ? new IllegalArgumentException(rejection.text("detail"))
+                : rejection.toException(claim.names());
     }
 }

@@ -11,26 +11,18 @@ final class Releases {
     private final Client client;
     private final Session session;
     private final Outbox<Call> outbox;
-    private boolean hasOlderServer;
 
     Releases(Client client, Session session) {
         this.client = client;
         this.session = session;
-        outbox = new Outbox<>(client, Pool.Priority.ESSENTIAL, this::countLocks, this::combine);
+        outbox = new Outbox<>(client, Pool.Priority.ESSENTIAL, Releases::countLocks, this::combine);
     }
 
     void add(Call release) {
-        if (hasOlderServer) {
-            client.pool().submit(release);
-        } else {
-            outbox.add(release);
-        }
+        outbox.add(release);
     }
 
-    private int countLocks(Call release) {
-        if (hasOlderServer) {
-            return Outbox.LOCKS_MAX;
-        }
+    private static int countLocks(Call release) {
         return release.body().get("names") instanceof List<?> names ? names.size() : 1;
     }
 
@@ -66,10 +58,9 @@ final class Releases {
 
         @Override
         public void receive(Response response, Servers.Attempt attempt) {
-            if (response.isUnknownRoute()) {
-                hasOlderServer = true;
-                calls.forEach(Releases.this::add);
-                return;
+            if (response.isUnsupported()) {
+                // The callers get the error, but the session would keep their locks for as long as it is renewed.
+                calls.forEach(call -> Call.deliver(client, session, Request.release(call.body())));
             }
             List<Call> slowCancellations = new ArrayList<>();
             for (int index = 0; index < calls.size(); index++) {

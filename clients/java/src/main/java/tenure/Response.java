@@ -105,8 +105,9 @@ final class Response {
         return code().equals("session_ended") && text("reason").equals("unknown");
     }
 
-    boolean isUnknownRoute() {
-        return status == 404 || status == 405;
+    /** Includes the error for a server that is too old. */
+    boolean isUnsupported() {
+        return status == 501;
     }
 
     boolean has(String name) {
@@ -165,7 +166,7 @@ final class Response {
         }
         String error = "results." + index + ".error";
         return has(error + ".code")
-                ? part((int) number(error + ".status"), error)
+                ? ServerVersion.checkError(part((int) number(error + ".status"), error))
                 : part(status, "results." + index + "." + kind);
     }
 

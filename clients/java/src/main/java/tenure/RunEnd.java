@@ -31,7 +31,7 @@ record RunEnd(String outcome, String detail) {
         return detail.isEmpty() ? Map.of("outcome", outcome) : Map.of("outcome", outcome, "detail", detail);
     }
 
-    /** The note that tells a server without jobs that the run has not finished. */
+    /** The note that tells the server that a run under a lock with a delay has not finished. */
     String mark(String note) {
         return (outcome.equals("failed") ? outcome : "stopped, " + (detail.isEmpty() ? "not begun" : detail)) + ": "
                 + note;

@@ -121,9 +121,8 @@ public final class TimedLock implements AutoCloseable {
     /**
      * Releases the lock, and keeps it unavailable for {@code delay}, also if the program exits. Time without a server counts.
      *
-     * <p>The lock stays held instead if the server's format version is below 10, and while the remaining delay exceeds the
-     * API key's {@code max_ttl}. After an exit, time without a server then counts only for callers of
-     * {@link Tenure#tryAcquireTimed} with the same API key, by their clocks.
+     * <p>The lock stays held instead while the remaining delay exceeds the API key's {@code max_ttl}. After an exit, time
+     * without a server then counts only for callers of {@link Tenure#tryAcquireTimed} with the same API key, by their clocks.
      *
      * <p>It waits for the connect timeout at most, and then continues in the background. It logs failures and losses, and
      * throws none. Further calls do nothing.
@@ -260,7 +259,8 @@ public final class TimedLock implements AutoCloseable {
                 client.scheduler().cancel(endTimer);
                 finish();
             } else {
-                response.maxNanos("delay").ifPresent(this::releaseBeforeEnd);
+                response.maxNanos("delay")
+                        .ifPresentOrElse(this::releaseBeforeEnd, () -> warnOfRefusedRelease(response));
                 handOver();
             }
         });
@@ -308,8 +308,7 @@ public final class TimedLock implements AutoCloseable {
                 reportLossBeforeRelease(response);
             }
             if (!response.isSuccess() && response.status() != 410) {
-                client.reporter()
-                        .log(Level.WARNING, "The release of " + name + " was refused: " + response.text("detail"));
+                warnOfRefusedRelease(response);
             }
             if (mayHaveNewLease) {
                 send(releaseDate.release(), ignored -> finish());
@@ -371,6 +370,10 @@ public final class TimedLock implements AutoCloseable {
 
     private long nextTtlNanos() {
         return ttlLimit.clamp(endNanos - System.nanoTime() + (phase == Phase.IN_USE ? 0 : EXPIRY_MARGIN_NANOS));
+    }
+
+    private void warnOfRefusedRelease(Response response) {
+        client.reporter().log(Level.WARNING, "The release of " + name + " was refused: " + response.text("detail"));
     }
 
     private void reportLossBeforeRelease(Response response) {

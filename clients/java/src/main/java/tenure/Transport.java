@@ -117,7 +117,7 @@ final class Transport implements Channel {
             }
         }
         if (response.isSuccess() ? request.isComplete().test(response) : response.isProblem()) {
-            return response;
+            return ServerVersion.check(request, response);
         }
         return Response.of(Failure.foreign(Address.after(moves, addresses), http.statusCode(), http.location()));
     }

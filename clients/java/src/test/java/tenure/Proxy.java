@@ -13,6 +13,7 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
+import java.util.stream.Stream;
 
 /** Stands between a client and a server, and lets a test change each exchange. */
 final class Proxy implements AutoCloseable {
@@ -43,8 +44,10 @@ final class Proxy implements AutoCloseable {
         return head.formatted(status, type, body.length()) + body;
     }
 
-    static String problem(int status, String code) {
-        return response(status, "text/plain", "code=%s\nstatus=%d\ntype=urn:tenure:%s\n".formatted(code, status, code));
+    /** Each further field has the form {@code name=value}. */
+    static String problem(int status, String code, String... fields) {
+        String body = "code=%s\nstatus=%d\ntype=urn:tenure:%s\n".formatted(code, status, code);
+        return response(status, "text/plain", Stream.of(fields).reduce(body, (lines, field) -> lines + field + "\n"));
     }
 
     String forward(String request) throws IOException {

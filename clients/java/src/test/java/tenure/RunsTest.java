@@ -70,14 +70,13 @@ final class RunsTest extends Fixture {
 
     @Test
     void intervalUsesTheSessionOfTheClientIfItGetsNoOther() throws Exception {
-        String key = server.request("/v1/keys", "{\"name\":\"one\",\"roles\":[\"lock\"],\"sessions\":1}")
-                .text("key");
-        Tenure client = own(builder(server.url).apiKey(key).build());
-        client.acquire("other");
+        Tenure client = withoutSpareSession(server.url);
         assertTrue(client.once("a", EVERY, grant -> {}));
         assertFalse(client.once("a", EVERY, grant -> {}));
         assertEquals("finished", lastRun("a", "outcome"));
-        for (JobOptions options : List.of(LEAP_DAY, JobOptions.every(EVERY).sessionTtl(EVERY))) {
+        JobOptions interval = JobOptions.every(EVERY);
+        assertTrue(client.once("c", interval.retries(0), grant -> {}));
+        for (JobOptions options : List.of(LEAP_DAY, interval.sessionTtl(EVERY), interval.overdueAfter(EVERY))) {
             var refused = assertThrows(RejectedException.class, () -> client.once("b", options, grant -> {}));
             assertEquals("limit", refused.code());
         }
@@ -141,7 +140,7 @@ final class RunsTest extends Fixture {
             if (request.contains("/start ") && proxy.count("/start ") == 1) {
                 return Proxy.problem(410, "session_ended");
             }
-            return request.contains("/wait ") ? Proxy.problem(404, "not_found") : proxy.forward(request);
+            return request.contains("/wait ") ? Proxy.problem(500, "bug") : proxy.forward(request);
         };
         Tenure client = own(builder(proxy.url).build());
         var loss = assertThrows(LockLostException.class, () -> client.once("a", EVERY, grant -> server.breakLock("a")));
@@ -159,23 +158,17 @@ final class RunsTest extends Fixture {
     }
 
     @Test
-    void withoutJobsAnIntervalIsALockWithADelayAndItsFailureIsRepeated() throws Exception {
+    void failureOfARunInTheSessionOfTheClientIsRepeated() throws Exception {
         Proxy proxy = own(new Proxy(server));
         proxy.rule = request -> {
-            if (request.contains("/a/plan ") || request.contains("/b/start ")) {
-                return Proxy.problem(request.contains("/plan ") ? 404 : 501, "not_supported");
-            }
             boolean isRefused = request.startsWith("POST /v1/renew") && proxy.count(request) == 1;
             return isRefused ? Proxy.problem(401, "unauthenticated") : proxy.forward(request);
         };
-        Tenure client = own(builder(proxy.url).build());
-        for (String name : List.of("a", "b")) {
-            runAndThrow(client, name, new IOException());
-            assertRun(name, "failed: ");
-            assertFalse(client.once(name, EVERY, grant -> {}));
-            var refusal = assertThrows(RejectedException.class, () -> client.once(name, LEAP_DAY, grant -> {}));
-            assertTrue(refusal.detail().contains("format version 6"));
-        }
+        Tenure client = withoutSpareSession(proxy.url);
+        runAndThrow(client, "a", new IOException());
+        assertRun("a", "failed: ");
+        assertFalse(client.once("a", EVERY, grant -> {}));
+        assertEquals(0, proxy.count("/start "));
     }
 
     @Test
@@ -221,6 +214,15 @@ final class RunsTest extends Fixture {
             throw error;
         };
         assertSame(error, assertThrows(Exception.class, () -> client.once(name, EVERY, task)));
+    }
+
+    /** Returns a client that has the only session of its key, and holds the lock {@code other} in it. */
+    private Tenure withoutSpareSession(String url) throws InterruptedException {
+        String key = server.request("/v1/keys", "{\"name\":\"one\",\"roles\":[\"lock\"],\"sessions\":1}")
+                .text("key");
+        Tenure client = own(builder(url).apiKey(key).build());
+        own(client.acquire("other"));
+        return client;
     }
 
     private Job<Boolean> startWaiting(String name) throws InterruptedException {

@@ -93,16 +93,6 @@ final class SharingTest extends Fixture {
         assertTrue(IntStream.range(0, 40).allMatch(index -> tokens[index] < tokens[index + 20]));
     }
 
-    @Test
-    void olderServerGetsEachEntryAlone() {
-        proxy.rule = it -> it.contains("\"requests\"") ? Proxy.problem(404, "not_found") : proxy.forward(it);
-        for (int round = 0; round < 2; round++) {
-            proxy.requests.clear();
-            together(acquireAll(40).stream().map(Grant::closeAsync)).forEach(CompletableFuture::join);
-        }
-        assertEquals(0, proxy.count("\"requests\""));
-    }
-
     private void failSharedEntries(String... fields) {
         proxy.rule = request -> {
             if (!request.matches("(?s).*Tenure-Independent.*|POST /v1/sessions/\\S+/release .*")) {

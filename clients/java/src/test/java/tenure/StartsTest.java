@@ -106,25 +106,18 @@ final class StartsTest extends Fixture {
 
     @Test
     void serverEndsTheWaitAtItsLimit() throws Exception {
-        assertWaitsEnd(LEAP_DAY);
+        own(rival.acquireAll(List.of("a", "b"), LIMIT));
+        assertFalse(client.once("a", LEAP_DAY.waitAtMost(Duration.ZERO), grant -> {}));
+        assertEquals(0, proxy.count("continuation"));
+        assertFalse(client.once("b", LEAP_DAY.waitAtMost(Duration.ofMillis(300)), grant -> {}));
         assertTrue(proxy.count("\"wait\":0.300") > 0);
         awaitLog("WARNING");
     }
 
     @Test
-    void earlierServerGetsNoNewFieldsAndTheClientEndsTheWait() throws Exception {
-        proxy.rule = request -> proxy.forward(request).replace("\nhold=", "\nxxxx=");
-        assertWaitsEnd(JobOptions.schedule("0 0 29 2 *").overdueAfter(LIMIT));
-        awaitLog("WARNING Skipped b at the limit of its wait");
-        awaitLog("WARNING overdueAfter of a has no effect");
-        List.of("hold", "wait", "overdue_after", "utc_offsets")
-                .forEach(field -> assertEquals(0, proxy.count('"' + field + '"')));
-    }
-
-    @Test
     void warningOfThePlanIsLogged() throws Exception {
         proxy.rule = request -> request.contains("/plan ")
-                ? Proxy.response(200, "text/plain", "ttl=600\nwarning=ambiguous\n")
+                ? Proxy.response(200, "text/plain", "ttl=600\nhold=5\nwarning=ambiguous\n")
                 : proxy.forward(request);
         client.once("a", LEAP_DAY, grant -> {});
         awaitLog("WARNING ambiguous");
@@ -174,12 +167,5 @@ final class StartsTest extends Fixture {
                 locks.once("b", job, print);
             }
         }
-    }
-
-    private void assertWaitsEnd(JobOptions options) throws InterruptedException {
-        own(rival.acquireAll(List.of("a", "b"), LIMIT));
-        assertFalse(client.once("a", options.waitAtMost(Duration.ZERO), grant -> {}));
-        assertEquals(0, proxy.count("continuation"));
-        assertFalse(client.once("b", options.waitAtMost(Duration.ofMillis(300)), grant -> {}));
     }
 }

@@ -97,7 +97,7 @@ final class TimedLocksTest extends Fixture {
         TimedLock lock = client.tryAcquireTimed("a", HOUR).orElseThrow();
         proxy.rule = request -> {
             if (!request.contains("/hand_over ")) {
-                return refuseDelay(request, 404);
+                return refuseDelay(request);
             }
             // A TTL that does not pass, as in an outage.
             proxy.forward(request.replaceAll("(\"ttl\":\\d)\\.", "$19"));
@@ -124,20 +124,17 @@ final class TimedLocksTest extends Fixture {
 
     @Test
     void refusedDelayKeepsTheLockHeldAlthoughEachRequestIsRepeated() {
-        for (int status : List.of(404, 501)) {
-            proxy.rule = request -> {
-                String response = refuseDelay(request, status);
-                return proxy.count(request) == 1 && !request.contains("/release_with_delay ") ? null : response;
-            };
-            Tenure patient = own(builder(proxy.url).build());
-            patient.tryAcquireTimed("a", HOUR).orElseThrow().closeAfter(Duration.ofMinutes(5));
-            assertTrue(patient.close(LIMIT));
-            assertTrue(secondsLeft() > 0 && secondsLeft() <= 301);
-            assertTrue(ReleaseDate.ofNote("a", server.view("a").text("holders.0.note"))
-                    .isPresent());
-            assertTrue(rival.tryAcquireTimed("a", HOUR).isEmpty());
-            server.breakLock("a");
-        }
+        proxy.rule = request -> {
+            String response = refuseDelay(request);
+            return proxy.count(request) == 1 && !request.contains("/release_with_delay ") ? null : response;
+        };
+        Tenure patient = own(builder(proxy.url).build());
+        patient.tryAcquireTimed("a", HOUR).orElseThrow().closeAfter(Duration.ofMinutes(5));
+        assertTrue(patient.close(LIMIT));
+        assertTrue(secondsLeft() > 0 && secondsLeft() <= 301);
+        assertTrue(
+                ReleaseDate.ofNote("a", server.view("a").text("holders.0.note")).isPresent());
+        assertTrue(rival.tryAcquireTimed("a", HOUR).isEmpty());
     }
 
     @Test
@@ -175,13 +172,6 @@ final class TimedLocksTest extends Fixture {
                 .closeAfter(HOUR);
         eventually(() -> server.isFree("a"));
         assertTrue(server.view("a").number("opens_in") > 3000);
-    }
-
-    @Test
-    void ttlIsHalvedIfOnlyTheMessageHasTheLimit() throws Exception {
-        proxy.rule = request -> proxy.forward(request).replace("\nlimit=", "\nother=");
-        withKey(proxy.url, "max_ttl", 200).tryAcquireTimed("a", HOUR).orElseThrow();
-        awaitLog("within 150 s if this program is cut off");
     }
 
     @Test
@@ -258,9 +248,11 @@ final class TimedLocksTest extends Fixture {
                 .build());
     }
 
-    /** As an earlier version does with 404, and an earlier format version with 501. */
-    private String refuseDelay(String request, int status) throws IOException {
-        return request.contains("/release_with_delay ") ? Proxy.problem(status, "refused") : proxy.forward(request);
+    /** As the server does if the delay exceeds the key's {@code max_ttl}, but without the limit on the TTL. */
+    private String refuseDelay(String request) throws IOException {
+        return request.contains("/release_with_delay ")
+                ? Proxy.problem(400, "bad_request", "limit=delay_ms", "max=100")
+                : proxy.forward(request);
     }
 
     /** Requests with this text are executed, but from the first one on the client gets no responses. */
