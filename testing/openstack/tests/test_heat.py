@@ -4,7 +4,6 @@ A test with `with_control` also runs with no option set, which leaves Heat as it
 """
 
 import contextlib
-import subprocess
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -20,15 +19,12 @@ from steps import Steps
 import tenure
 from calls import CallError
 from harness.databases import MariaDb
-from page import ROOT, block
+from page import block
 from services import PROGRAMS, SCRIPTS, Environment, Service, Worker, create_database
 from tenure.rowlock import RowLocks, Rows
 
 # The database on the page.
 DATABASE = "heat:secret@db/heat"
-# Version 0.2.0 had these files, for users to copy into `plugin_dirs`.
-COPIES = "copies"
-COPIED_FILES = ("d57079c4:docs/openstack/tenure_take_over.py", "d57079c4:docs/openstack/tenure_engines.py")
 SETTINGS = """
 [DEFAULT]
 transport_url = fake:/
@@ -52,9 +48,7 @@ class HarmError(Exception):
 
 def with_control(option: str) -> pytest.MarkDecorator:
     control = pytest.param([], id="control", marks=pytest.mark.xfail(raises=HarmError, strict=True))
-    return pytest.mark.parametrize(
-        "options", [pytest.param([option], id=option), pytest.param([COPIES], id=COPIES), control]
-    )
+    return pytest.mark.parametrize("options", [pytest.param([option], id=option), control])
 
 
 class Heat:
@@ -71,10 +65,8 @@ class Heat:
     def settings(self, *options: str, **values: str) -> str:
         """A file with the page's blocks for these options, and with further values in `[tenure]`."""
         directory = Path(tempfile.mkdtemp(dir=self._directory))
-        for file in COPIED_FILES if COPIES in options else ():
-            (directory / Path(file).name).write_bytes(subprocess.check_output(["git", "show", file], cwd=ROOT))
         parts = [SETTINGS.format(directory=directory, database=self.database)]
-        parts += [block(f"{option} = true") for option in options if option != COPIES]
+        parts += [block(f"{option} = true") for option in options]
         parts += [f"[tenure]\n{name} = {value}\n" for name, value in values.items()]
         (directory / "heat.conf").write_text("".join(parts))
         return str(directory / "heat.conf")

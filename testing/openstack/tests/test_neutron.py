@@ -652,34 +652,3 @@ def test_outage_fails_a_binding_but_not_the_report_of_an_agent(api: Api, control
     report = api.worker.call("report_ports", "near", ports, ports)
     assert (report["failed_devices_down"], controller.reached.count("after_update port")) == ([], 2)
     assert api.worker.call("request", "PUT", f"ports/{unbound}", {"port": {"binding:host_id": "near"}})[0] == 500
-
-
-# Beside copies of the driver in the manual of 0.2.0.
-
-
-@pytest.mark.parametrize("pair", ["built-in", "control"], indirect=True)
-def test_worker_waits_for_one_with_the_copied_driver(pair: Pair, copied: Api, controller: Controller) -> None:
-    port = copied.create_port()
-    race_renames(controller, "put port", port, copied, pair.first)
-    pair.expect(controller.objects[port]["name"], "new", control="old")
-
-
-def test_copied_driver_changes_and_deletes_objects_of_the_new_one(
-    api: Api, copied: Api, controller: Controller
-) -> None:
-    port = api.create_port()
-    race_renames(controller, "put port", port, api, copied)
-    assert controller.objects[port]["name"] == "new"
-    assert status(copied.begin_delete("port", port)) == 204
-    assert has_converged(api, controller)
-
-
-def test_each_driver_repairs_the_failures_of_the_other(api: Api, copied: Api, controller: Controller) -> None:
-    for failing, repairing in ((api, copied), (copied, api)):
-        changed, deleted = failing.create_port(), failing.create_port()
-        controller.failing |= {"put port", "delete port"}
-        assert status(failing.begin_rename("port", changed, "new")) == 200
-        assert status(failing.begin_delete("port", deleted)) == 204
-        controller.failing.clear()
-        repairing.repair()
-        assert has_converged(api, controller)

@@ -1,7 +1,6 @@
 """Sends an object to the controller, in one process at a time.
 
-Each object is a resource, whose value is what the controller has accepted last. Workers with a copy of the
-`ordered_driver.py` of 0.2.0 use the same resources, and write no values.
+Each object is a resource, whose value is what the controller has accepted last.
 """
 
 import contextlib

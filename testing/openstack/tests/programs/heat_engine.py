@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 import steps
-from heat.common import context, messaging, service_utils
+from heat.common import context, messaging
 from heat.db import api as db
 from heat.engine import check_resource, resources, service, stack_lock
 from heat.engine.resources.openstack.heat.none_resource import NoneResource
@@ -73,8 +73,6 @@ def pause_after_each_life_check() -> None:
         return ask_and_pause
 
     listener_client.EngineListenerClient.is_alive = with_pause(listener_client.EngineListenerClient.is_alive)
-    # The copied plugins ask this function, and send no RPC.
-    service_utils.engine_alive = with_pause(service_utils.engine_alive)
 
 
 def become_busy() -> None:
