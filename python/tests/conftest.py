@@ -156,9 +156,9 @@ class Proxy:
         self._lost: bytes | None = None
         self._lost_requests: list[bytes] = []
         self.missing_route: bytes | None = None
-        """A pattern for the requests that get the response of an older server."""
+        """A pattern for the requests that get Tenure's 404."""
         self.missing_fields: list[bytes] = []
-        """Those that the responses of an older server lack."""
+        """Those that the responses lack."""
         self.losses = 0
         """How many answers were lost."""
         self.received = bytearray()

@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import secrets
 import socket
 import threading
 from collections.abc import Callable, Iterator
@@ -35,6 +36,11 @@ def outcomes(locks: tenure.Tenure, name: str) -> list[str]:
     return [run["outcome"] for run in job_view(locks, name)["runs"]]
 
 
+def key_with_sessions(locks: tenure.Tenure, count: int) -> str:
+    fields = {"name": secrets.token_hex(8), "roles": ["lock"], "sessions": count}
+    return str(locks.call("POST", "/v1/keys", fields)["key"])
+
+
 @pytest.mark.parametrize(
     ("error", "note", "run"),
     [
@@ -46,14 +52,13 @@ def outcomes(locks: tenure.Tenure, name: str) -> list[str]:
     ],
     ids=["exception", "status", "text", "success", "interrupt"],
 )
-@pytest.mark.parametrize("missing", [None, b"POST /v1/jobs"], ids=["jobs", "older"])
+@pytest.mark.parametrize("sessions", [2, 1], ids=["jobs", "lock"])
 def test_run_records_its_outcome(
-    url: str, proxy: Proxy, missing: bytes | None, error: BaseException, note: str, run: dict[str, object]
+    url: str, locks: tenure.Tenure, sessions: int, error: BaseException, note: str, run: dict[str, object]
 ) -> None:
-    proxy.missing_route = missing
-    with tenure.Tenure(f"{proxy.url}?{url.partition('?')[2]}", api_key=KEY, note="here") as locks:
+    with tenure.Tenure(url, api_key=key_with_sessions(locks, sessions), note="here") as client, client.lock("other"):
         with pytest.raises(type(error)) as caught:
-            locks.once("job", every="1h")(throw)(error)
+            client.once("job", every="1h")(throw)(error)
         assert caught.value is error
         assert last_grant(locks, "job")["note"] == note
         view = locks.why("job")
@@ -79,12 +84,8 @@ def test_cancelled_run_is_stopped(work: Callable[[AsyncTest], None]) -> None:
     work(test)
 
 
-def key_with_one_session(locks: tenure.Tenure, name: str) -> str:
-    return str(locks.call("POST", "/v1/keys", {"name": name, "roles": ["lock"], "sessions": 1})["key"])
-
-
 def test_interval_uses_the_session_of_the_client_if_it_gets_no_other(url: str, locks: tenure.Tenure) -> None:
-    with tenure.Tenure(url, api_key=key_with_one_session(locks, "threads")) as limited, limited.lock("other") as other:
+    with tenure.Tenure(url, api_key=key_with_sessions(locks, 1)) as limited, limited.lock("other") as other:
         locks.once("done", every="1h")(list)()
         assert limited.once("done", every="1h")(list)() is None
         assert [limited.once("job", every="1h")(list)() for _ in range(2)] == [[], None]
@@ -105,13 +106,13 @@ def test_interval_of_a_task_uses_the_session_of_the_client(url: str, locks: tenu
         async with aio.Tenure(url, api_key=key) as limited, limited.lock("other"):
             return [await limited.once("job", every="1h")(job)() for _ in range(2)]
 
-    assert asyncio.run(test(key_with_one_session(locks, "tasks"))) == ["ran", None]
+    assert asyncio.run(test(key_with_sessions(locks, 1))) == ["ran", None]
     assert outcomes(locks, "job") == ["finished"]
 
 
 def test_job_with_a_lock_delay_does_not_run_twice_for_lack_of_a_session(url: str, locks: tenure.Tenure) -> None:
     locks.once("job", every="1h")(list)()
-    limited = tenure.Tenure(url, api_key=key_with_one_session(locks, "delay"), lock_delay=1)
+    limited = tenure.Tenure(url, api_key=key_with_sessions(locks, 1), lock_delay=1)
     with limited, limited.lock("other"), pytest.raises(tenure.RequestError, match="sessions"):
         limited.once("job", every="1h")(list)()
 
@@ -200,16 +201,12 @@ def test_broken_run_reports_its_loss(locks: tenure.Tenure, caplog: pytest.LogCap
     eventually(lambda: "the outcome of job is not recorded" in caplog.text)
 
 
-@pytest.mark.parametrize("verb", ["plan", "start"])
-def test_failure_is_repeated_at_a_server_without_jobs(proxy: Proxy, verb: str) -> None:
-    proxy.missing_route = rf"POST /v1/jobs/\S+/{verb}".encode()
+def test_failure_of_a_run_without_a_session_is_repeated(url: str, locks: tenure.Tenure, proxy: Proxy) -> None:
     proxy.lose_requests("POST /v1/renew", 4)
-    with tenure.Tenure(f"{proxy.url}?prefix=without-{verb}.", api_key=KEY, retry=SOON) as locks:
-        with pytest.raises(tenure.RequestError, match="format version 6"):
-            locks.once("job", every="1h", retries=1)(int)()
-        with pytest.raises(KeyError):
-            locks.once("job", every="1h")(throw)(KeyError())
-        assert outcomes(locks, "job") == ["failed"]
+    limited = tenure.Tenure(f"{proxy.url}?{url.partition('?')[2]}", api_key=key_with_sessions(locks, 1), retry=SOON)
+    with limited, limited.lock("other"), pytest.raises(KeyError):
+        limited.once("job", every="1h")(throw)(KeyError())
+    assert outcomes(locks, "job") == ["failed"]
 
 
 def test_close_records_an_open_run_as_stopped(url: str, locks: tenure.Tenure) -> None:

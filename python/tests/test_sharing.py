@@ -182,19 +182,6 @@ def test_deadline_of_the_sender_affects_no_other_caller(url: str, requests: Requ
     asyncio.run(asyncio.wait_for(test(), SOON))
 
 
-def test_older_server_gets_one_shared_release(work: Work, requests: Requests) -> None:
-    async def refuse(*_: object) -> None:
-        raise tenure.RequestError("", code="not_found", fields={"status": 404})
-
-    async def test(client: aio.Tenure) -> None:
-        for _ in range(2):
-            assert all(await release(await begin(client, "abcd")))
-
-    requests.faults["release"] = refuse
-    work(test)
-    assert sorted(map(len, requests.names["release"])) == [1] * 8 + [2]
-
-
 def test_threads_that_switch_often_leave_the_outboxes_empty(
     locks: tenure.Tenure, requests: Requests, cleanup: ExitStack, size_divisor: int
 ) -> None:
@@ -233,9 +220,9 @@ def test_signal_handler_can_wait_for_other_threads(
         assert results == [True]
 
 
-@pytest.mark.parametrize("has_route", [True, False])
-def test_cancellations_share_requests_if_the_server_can(
-    work: Work, locks: tenure.Tenure, monkeypatch: pytest.MonkeyPatch, has_route: bool
+@pytest.mark.parametrize("is_accepted", [True, False])
+def test_cancellations_share_requests_unless_these_are_too_large(
+    work: Work, locks: tenure.Tenure, monkeypatch: pytest.MonkeyPatch, is_accepted: bool
 ) -> None:
     send_now, are_cancelled, paths = Transport.send_now, threading.Event(), list[str]()
 
@@ -243,8 +230,8 @@ def test_cancellations_share_requests_if_the_server_can(
         if request.path.endswith("/release"):
             are_cancelled.wait(SOON)
             paths.append(request.path)
-            if request.path != "/v1/release" and not has_route:
-                raise tenure.RequestError("", code="not_found", fields={"status": 404})
+            if request.path != "/v1/release" and not is_accepted:
+                raise tenure.RequestError("", code="too_large")
         return await send_now(transport, request, timeout)
 
     async def test(client: aio.Tenure) -> None:
@@ -255,7 +242,7 @@ def test_cancellations_share_requests_if_the_server_can(
         await asyncio.wait(calls)
         are_cancelled.set()
         await asyncio.to_thread(await_waiters, locks, "a", 0)
-        assert len(paths) <= (2 if has_route else len(calls) + 1)
+        assert len(paths) <= (2 if is_accepted else len(calls) + 1)
 
     monkeypatch.setattr(Transport, "send_now", send)
     with locks.lock("a"):

@@ -15,7 +15,7 @@ import pytest
 from conftest import KEY, SOON, AsyncTest, Proxy, Script, Server, await_waiters, eventually
 
 import tenure
-from tenure import _jobs, aio
+from tenure import aio
 from tenure.testing import FakeServer
 
 # Its periods do not end during a test.
@@ -145,24 +145,6 @@ def test_wait_ends_with_a_warning(locks: tenure.Tenure, caplog: pytest.LogCaptur
         assert pool.submit(job).result(SOON) is None
         eventually(lambda: "skipped" in caplog.text)
     assert job() == 0
-
-
-@pytest.mark.parametrize("wait", [0, "200ms"])
-def test_older_server_gets_no_new_field(
-    proxied: tenure.Tenure, proxy: Proxy, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, wait: Any
-) -> None:
-    async def plan(_: object) -> object:
-        return {"ttl": 600, "next": []}
-
-    monkeypatch.setattr(_jobs._Start, "_plan", plan)
-    grant = proxied.lock("job").acquire()
-    assert proxied.once("job", schedule=LEAP_DAYS, wait=wait, overdue_after="1h")(int)() is None
-    grant.release()
-    assert "its wait is over" in caplog.text
-    assert "overdue_after of job is ignored" in caplog.text
-    starts = b"".join(request for request in proxy.received.split(b"POST ") if b"/start " in request)
-    assert starts
-    assert not [field for field in (b'"hold"', b'"wait"', b'"overdue_after"', b'"utc_offsets"') if field in starts]
 
 
 def test_allowed_lateness_is_sent(proxied: tenure.Tenure, proxy: Proxy) -> None:

@@ -211,31 +211,17 @@ def test_timeouts_of_other_drivers_apply(
     assert _ttls_of(coordinate(b"a", f"tenure:{place.format(tmp_path)}", **options)) == ttls
 
 
-@pytest.mark.parametrize(
-    ("missing", "max_ttl", "query", "ttls"),
-    [
-        ([], 60, "", [30, 60, 60]),
-        ([], 20.5, "", [20.5, 20.5, 20.5]),
-        ([b"limit", b"max"], 300, "", [30, 300, 225]),
-        ([b"limit", b"max"], 30, "", [30, 30, 30]),
-        ([b"limit", b"max"], 60, "&timeout=60", [60, 60, 60]),
-        ([b"limit", b"max"], 20, "", [15, 15, 15]),
-    ],
-    ids=["locks", "all", "older-1", "older-2", "older-3", "older-4"],
-)
+@pytest.mark.parametrize(("max_ttl", "ttls"), [(60, [30, 60, 60]), (20.5, [20.5, 20.5, 20.5])], ids=["locks", "all"])
 def test_max_ttl_shortens_timeouts_with_one_warning(
     proxy: Proxy,
     coordinate: Coordinate,
     server: Server,
     url: str,
     caplog: pytest.LogCaptureFixture,
-    missing: list[bytes],
     max_ttl: float,
-    query: str,
     ttls: list[float],
 ) -> None:
-    proxy.missing_fields = missing
-    limited = _through(proxy, url).replace(KEY, key_with_max_ttl(server, max_ttl)) + query
+    limited = _through(proxy, url).replace(KEY, key_with_max_ttl(server, max_ttl))
     driver = coordinate(b"a", limited, lock_timeout=600, leader_timeout=900)
     assert _ttls_of(driver) == ttls
     eventually(lambda: "max_ttl" in caplog.text)

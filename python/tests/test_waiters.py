@@ -10,7 +10,6 @@ from conftest import KEY, SOON, AsyncTest, Proxy, Server, await_waiters, eventua
 
 import tenure
 from tenure import aio
-from tenure._route import CHECK_INTERVAL, Attempt, Attempts
 
 
 def test_many_waiters_send_nothing_and_are_served_in_order(start: Callable[..., Server], size_divisor: int) -> None:
@@ -59,33 +58,6 @@ def test_callers_go_on_when_their_sender_is_cancelled(work: Callable[[AsyncTest]
 
     work(test)
     assert not locks.lock("a").locked()
-
-
-def test_waiters_at_an_older_server_wake_less_often_if_they_are_many(
-    work: Callable[[AsyncTest], None], locks: tenure.Tenure, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    count, next_round = 200, Attempts.next_round
-    waits: list[float] = []
-
-    def record_round(attempts: Attempts, now: float) -> list[Attempt]:
-        found = next_round(attempts, now)
-        waits.append(found[0].wait)
-        return found
-
-    async def test(client: aio.Tenure) -> None:
-        async def wait() -> None:
-            async with client.lock("a"):
-                pass
-
-        async with client.lock("a") as grant:
-            grant._entry.ticket.session.waiters.fall_back()
-            waiters = [asyncio.create_task(wait()) for _ in range(count)]
-            await asyncio.to_thread(await_waiters, locks, "a", count)
-        await asyncio.gather(*waiters)
-
-    monkeypatch.setattr(Attempts, "next_round", record_round)
-    work(test)
-    assert max(waits) > CHECK_INTERVAL
 
 
 def test_cancelled_call_ends_after_its_request(

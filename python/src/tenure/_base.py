@@ -11,15 +11,17 @@ from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar
 from tenure import _arguments, _locks, _schedules, _scope
 from tenure._arguments import Duration
 from tenure._callbacks import Callback
-from tenure._client import NOTHING, Client
+from tenure._client import Client
 from tenure._clock import now
 from tenure._current import Running
+from tenure._http import Request
 from tenure._lease import Recall
 from tenure._resources import Begun, Op
 from tenure._scope import Scope
 from tenure._settings import header_fault
 from tenure._stop import Stop
 from tenure._ticket import Entry
+from tenure._transport import encode
 from tenure._wanted import Wanted
 from tenure._with import Block
 from tenure.errors import LockHeldError, LockLostError, RequestError
@@ -398,7 +400,8 @@ async def call(client: Client, method: str, path: str, body: Any, headers: Mappi
     if method not in ("DELETE", "GET", "POST", "PUT"):
         raise ValueError(f"method must be GET, POST, PUT or DELETE, not {_arguments.shown(method)}")
     is_repeatable = method == "GET" or "Idempotency-Key" in named or (isinstance(body, dict) and "request_id" in body)
-    answer = await client.call(method, path, NOTHING if body is None else body, named, is_repeatable)
+    request = Request(method, path, None if body is None else encode(body), named, is_written_by_caller=True)
+    answer = await client.transport().call(request, is_repeatable)
     return answer.json() if answer.body else None
 
 

@@ -42,17 +42,9 @@ class Acquire(Submission):
         return request
 
     async def _exchange(self, request: Request, count: int) -> list[Result]:
-        waiters = self._ticket.session.waiters
-        try:
-            response = await self._transport.send(request, self._transport.acquiring)
-        except RequestError as error:
-            raise_if_from_handler(error)
-            if not _problems.is_missing_route(error):
-                raise
-            waiters.fall_back()
-            return []
+        response = await self._transport.send(request, self._transport.acquiring)
         results = results_of(response.json(), "grant", count)
-        waiters.answered_at = now()
+        self._ticket.session.waiters.answered_at = now()
         return results
 
 
@@ -105,12 +97,7 @@ class Release(Submission):
         return Request("POST", "/v1/release", data, None, HEDGE_DELAY, expects="released", deadline=self._deadline)
 
     async def _exchange(self, request: Request, count: int) -> list[Result]:
-        try:
-            answer = (await self._transport.send(request, [self._transport.locking])).json()
-        except RequestError as error:
-            if _problems.is_missing_route(error):
-                self._outbox.is_shared = False
-            raise
+        answer = (await self._transport.send(request, [self._transport.locking])).json()
         return results_of(answer, "release", count) if count > 1 else [answer]
 
 

@@ -77,8 +77,10 @@ class Request:
     """A field without which a successful response is not Tenure's."""
     deadline: float = math.inf
     """When all attempts end."""
-    check_interval_min: float = 0.0
-    """Above `CHECK_INTERVAL`, it saves processor time, and a move or `abort` is noticed later."""
+    needs: str | None = None
+    """A further field of a successful response, without which the server is too old."""
+    is_written_by_caller: bool = False
+    """Whether the program has chosen its route and its fields, so that a wrong one says nothing about the server."""
 
     def abort(self) -> None:
         """Ends its attempts soon. Any thread can call it."""

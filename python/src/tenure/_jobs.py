@@ -4,7 +4,6 @@ Each start has a session of its own, whose long TTL lets the run outlast an outa
 """
 
 import logging
-import math
 import socket
 import time
 from collections.abc import Awaitable, Callable, Mapping
@@ -45,16 +44,7 @@ async def start(client: Client, wanted: Wanted, job: Job, entry: Entry) -> bool:
         # With a lock delay, the server would not take that lock for a run, and would grant it between two runs.
         if error.fields.get("limit") == "sessions" and job.is_only_interval() and not client.state().lock_delay:
             return False
-        if error.fields.get("status") not in (404, 405, 501):
-            raise
-        if job.every is None or job.options():
-            text = (
-                "schedule, retries, hung_after and rerun of once() need format version 6:"
-                " upgrade the servers, and raise their format version"
-            )
-            raise RequestError(text, code=error.code, fields=error.fields) from None
-        _warn_of_ignored_option(wanted, job)
-        return False
+        raise
     return True
 
 
@@ -79,14 +69,6 @@ async def finish(entry: Entry, run: Run, raised: BaseException | None) -> LockLo
     return loss or (ticket.error_for(cause) if cause else None)
 
 
-def _warn_of_ignored_option(wanted: Wanted, job: Job) -> None:
-    if job.overdue_after is not None:
-        log.warning(
-            "overdue_after of %s is ignored: upgrade the servers, and raise their format version to 9 or more",
-            wanted.label(),
-        )
-
-
 class _Start:
     """The requests of one call until its function begins."""
 
@@ -98,8 +80,6 @@ class _Start:
         self._transport = client.transport()
         self._hold = 0.0
         """How long the server may hold back a start with a continuation."""
-        self._give_up_at = math.inf
-        """The end of the wait, if the server does not end it."""
         self._waiting = self._new_limit()
         host = "".join(filter(str.isprintable, socket.gethostname()))
         self._fields: dict[str, Any] = {**job.timing(), **job.options(), "host": host, "note": client.state().note}
@@ -122,11 +102,12 @@ class _Start:
         self._entry.ticket.run.time_zone = self._fields.get("time_zone") or plan.get("time_zone")
 
     async def _plan(self) -> Any:
-        request = Request("POST", f"{self._path}/plan", encode(self._job.timing()), None, HEDGE_DELAY, expects="ttl")
+        data = encode(self._job.timing())
+        request = Request("POST", f"{self._path}/plan", data, None, HEDGE_DELAY, expects="ttl", needs="hold")
         return (await self._transport.send(request, self._transport.acquiring)).json()
 
     def _apply(self, plan: Mapping[str, Any]) -> None:
-        """Logs the warnings about the schedule, and adds the fields that this server accepts."""
+        """Logs the warnings about the schedule, and adds the fields that depend on the plan."""
         job = self._job
         if warning := plan.get("warning"):
             log.warning("%s", warning)
@@ -134,10 +115,6 @@ class _Start:
             _schedules.warn_of_weekday_numbers(job.schedule)
         if plan.get("needs_time_zone"):
             self._fields["time_zone"] = _schedules.host_zone(time.time())
-        if plan.get("hold") is None:
-            _warn_of_ignored_option(self._wanted, job)
-            self._give_up_at = math.inf if job.wait is None else now() + job.wait
-            return
         self._hold = min(float(plan["hold"]), HOLD_MAX)
         offsets = _schedules.utc_offsets(time.time()) if job.schedule and "time_zone" not in self._fields else None
         fields = {"hold": self._hold, "wait": job.wait, "overdue_after": job.overdue_after, "utc_offsets": offsets}
@@ -159,14 +136,7 @@ class _Start:
             if answer and not answer["started"]:
                 if answer.get("retry_after") is None:
                     return answer
-                if (left := self._give_up_at - now()) <= 0:
-                    log.warning(
-                        "the job %s is skipped, because its wait is over and it did not get its lock: %s",
-                        ticket.name,
-                        answer.get("message"),
-                    )
-                    return answer
-                await io.wait(session.end, min(max(answer["retry_after"], ticket.since + DELAY_MIN - now()), left))
+                await io.wait(session.end, max(answer["retry_after"], ticket.since + DELAY_MIN - now()))
                 self._fields["continuation"], self._waiting, restarts = answer["continuation"], self._new_limit(), 0
             else:
                 await self._client.pause_before_restart(session, restarts)

@@ -196,7 +196,7 @@ class Keeper:
 
     def _request_session_once(self, ttl: float) -> Session:
         sent, data = now(), encode({"ttl": ttl, "note": self._note, "request_id": secrets.token_hex(16)})
-        request = Request("POST", "/v1/sessions", data, hedge_delay=HEDGE_DELAY, expects="session")
+        request = Request("POST", "/v1/sessions", data, hedge_delay=HEDGE_DELAY, expects="session", needs="cursor")
         return Session(run(self._transport.call(request)).json(), sent, self._grace)
 
     def _keep(self, session: Session) -> None:
@@ -296,8 +296,7 @@ class Keeper:
         # If a step fails, the locks expire with the session.
         with contextlib.suppress(TenureError):
             for ticket in list(session.tickets):
-                # After a hand-over, a server without jobs would no longer show the lock as that of a job.
-                if ticket.outlasts_session and ticket.reserved_until < now() + 2 * CLOSE_MAX:
+                if ticket.outlasts_session:
                     self._outlast(ticket)
                 elif ticket.run:
                     self._release(ticket, CLOSE_MAX)

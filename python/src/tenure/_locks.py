@@ -138,7 +138,7 @@ async def _acquire(client: Client, wanted: Wanted, entry: Entry) -> None:
         ticket = Ticket(client, state.keeper.open_session() or await _session(client, waiting), names, entry)
         ticket.wanted, ticket.owner, began = ownership.wanted, ownership.owner, ticket.since
         if ownership.wanted.owner_prefix == "once-":
-            ticket.run, ticket.reserved_until = Run(), began + 0.99 * wanted.at_least
+            ticket.run = Run()
         try:
             await _request(ticket, fields, waiting)
             if ticket.session.is_closing:
@@ -331,7 +331,7 @@ async def resume(client: Client, handle: str, entry: Entry) -> None:
     async def take_over(session: Session) -> None:
         ticket = Ticket(client, session, names, entry)
         try:
-            await Pending(ticket, f'"lease":{quoted(lease)}', waiting).send_alone(path, 0.0)
+            await Pending(ticket, f'"lease":{quoted(lease)}', waiting).take_over(path)
         except RequestError as error:
             _forget_if_settled(ticket, error)
             raise

@@ -63,8 +63,6 @@ class Outbox:
         """The senders that wait for a response, each with the time of its request. Those that are alone are omitted."""
         self.threads: dict[int | None, Submission] = {}
         """The call that each thread is in. A second call of that thread comes from a signal handler or a finalizer."""
-        self.is_shared = True
-        """False if the server is too old for shared releases. Then each submission is alone."""
 
 
 class Outboxes(NamedTuple):
@@ -86,7 +84,7 @@ class Submission:
         self._line: OrderedDict[Submission, None] = OrderedDict()
         # The main thread sends for no other locks. A signal handler could interrupt it and wait for a thread whose
         # entry it has collected, which would be a deadlock.
-        self._is_alone = self._thread == threading.main_thread().ident or not outbox.is_shared
+        self._is_alone = self._thread == threading.main_thread().ident
         self._sender: Submission | None = None
         self._batch: dict[Submission, str] = {}
         self._must_wake_next = False
@@ -176,7 +174,7 @@ class Submission:
         lines, size = 1, self._take(self._line, 0)
         if not is_alone:
             for other in first_keys(outbox.ready, ENTRIES_MAX)[1:]:
-                if len(self._batch) == ENTRIES_MAX or size >= REQUEST_BYTES_MAX or not outbox.is_shared:
+                if len(self._batch) == ENTRIES_MAX or size >= REQUEST_BYTES_MAX:
                     break
                 if not other._is_alone:
                     lines, size = lines + 1, self._take(other._line, size)

@@ -18,12 +18,10 @@ from tenure._transport import quoted
 from tenure._waiters import Mailbox
 from tenure.errors import LockHeldError, OutcomeUnknownError, RequestError, TenureError, UnavailableError
 
-# How long the server may hold back the response to a waiter's own request. A silent node is noticed only after that.
+# How long the server may hold back the response to a request of its own. A silent node is noticed only after that.
 HOLD_MAX = 3.0
 # The delay after an answer "still waiting" that should have been held back, and after a limit without `retry_after`.
 REPEAT_DELAY = 1.0
-# How often all waiters with requests of their own together check for a move. More would keep an event loop busy.
-CHECKS_PER_SECOND_MAX = 500
 
 
 class Pending:
@@ -43,25 +41,21 @@ class Pending:
             self._waiters.add(self._mailbox)
             await self._wait_in_session()
             self._leave_line()
-            if not self._ticket.tokens:
-                await self.send_alone("/v1/acquire", self._waiting.for_server(now()))
             self._waiters.remove(self._mailbox)
         except BaseException:
             self._leave_line()
             self._waiters.remove(self._mailbox)
             raise
 
-    async def send_alone(self, path: str, wait: float) -> None:
-        """Uses requests of its own, which the server holds back while it waits."""
-        hold = min(wait, HOLD_MAX)
-        times = f',"wait":{wait},"hold":{hold}' if wait else ""
-        await self._accept(*await self._repeat_alone(path, times, hold, HEDGE_DELAY, "lease"))
+    async def take_over(self, path: str) -> None:
+        """Gives the ticket the grant that another process has handed over."""
+        await self._accept(*await self._repeat_alone(path, 0.0, "lease"))
 
     async def start_job(self, path: str, hold: float) -> Mapping[str, Any]:
         """Returns the response to a start, which can take `hold`. The ticket gets its grant, if it has one."""
         try:
             self._waiters.add(self._mailbox)
-            answer, sent = await self._repeat_alone(path, "", hold, math.inf if hold else HEDGE_DELAY, "started")
+            answer, sent = await self._repeat_alone(path, hold, "started")
             if warning := answer.get("warning"):
                 self._ticket.session.reporter.log(logging.WARNING, "%s", warning)
             if answer["started"]:
@@ -71,18 +65,15 @@ class Pending:
         finally:
             self._waiters.remove(self._mailbox)
 
-    async def _repeat_alone(
-        self, path: str, times: str, hold: float, hedge_delay: float, expects: str
-    ) -> tuple[Mapping[str, Any], float]:
+    async def _repeat_alone(self, path: str, hold: float, expects: str) -> tuple[Mapping[str, Any], float]:
         """Returns the successful response, and when its request was sent."""
         ticket, transport = self._ticket, self._transport
-        data = f'{{{self._fields},"session":{quoted(ticket.session.secret)}{times}}}'.encode()
+        data = f'{{{self._fields},"session":{quoted(ticket.session.secret)}}}'.encode()
+        hedge_delay = math.inf if hold else HEDGE_DELAY
         while True:
             request = Request(
                 "POST", path, data, None, hedge_delay, hold, expects=expects, deadline=self._waiting.deadline
             )
-            if hold:
-                request.check_interval_min = self._waiters.count() / CHECKS_PER_SECOND_MAX
             sent, self._mailbox.request, self._mailbox.signal = now(), request, Latch()
             self._check()
             try:
@@ -101,11 +92,10 @@ class Pending:
                 return response.json(), sent
 
     async def _wait_in_session(self) -> None:
-        """Returns without a grant if a server turns out to be an older one."""
         mailbox = self._mailbox
         # The server ends the wait. If that is not reported, a repetition shows whether the server is still there.
         overdue_at = self._waiting.overdue_at
-        while self._waiters.share_wait and not self._ticket.tokens:
+        while not self._ticket.tokens:
             mailbox.signal = Latch()
             if mailbox.grant:
                 return await self._accept(mailbox.grant, None)
@@ -116,6 +106,8 @@ class Pending:
                 mailbox.is_queued = False
                 mailbox.is_due = False
                 await self._submit()
+            elif mailbox.error:
+                raise mailbox.error
             else:
                 await self._sleep_until(overdue_at)
         return None
@@ -127,7 +119,7 @@ class Pending:
         submission.join()
         while not submission.result:
             mailbox.signal = Latch()
-            if submission.result or mailbox.grant or not self._waiters.share_wait:
+            if submission.result or mailbox.grant:
                 break
             if failure := submission.failure:
                 self._ticket.may_exist |= submission.is_uncertain

@@ -1,9 +1,10 @@
 """What responses that are no success mean for the caller."""
 
+import re
 from collections.abc import Callable, Mapping
 from typing import Any
 
-from tenure._http import Response
+from tenure._http import Request, Response
 from tenure.errors import (
     ConflictError,
     DeadlockError,
@@ -29,6 +30,8 @@ _REASONS = {
     "unknown": "the server does not know it any more (its storage may have lost writes)",
 }
 _TOO_LARGE = {413: "the body of the request is", 414: "the URL is", 431: "the headers are"}
+# Where a request gets Tenure's 404 or 405 only from a server that lacks the route.
+_NEEDED_ROUTES = re.compile(r"/v1/(sessions/[^/]+/(acquire|release|wait|compare)|jobs/[^/]+/(plan|start))")
 
 
 class ForeignResponseError(UnavailableError):
@@ -46,7 +49,7 @@ class SlowEntryError(OutcomeUnknownError):
 def error_of(response: Response, server: str) -> TenureError:
     """The error for a response that is no success."""
     retry_after = _seconds(response.header("retry-after"))
-    if has_field(response, "code") and str(response.json().get("type")).startswith("urn:tenure:"):
+    if _is_problem(response):
         return error_in(response.json(), retry_after)
     return _of_another(response, server, retry_after)
 
@@ -60,14 +63,22 @@ def has_field(response: Response, name: str) -> bool:
     return isinstance(content, dict) and name in content
 
 
-def is_missing_route(error: TenureError) -> bool:
-    """Whether it comes from an older server."""
-    return isinstance(error, RequestError) and error.fields.get("status") in (404, 405)
+def is_from_old_server(request: Request, response: Response) -> bool:
+    """Whether the server lacks a route or a field that this client needs."""
+    if response.status < 300:
+        expects, needs = request.expects, request.needs
+        return bool(needs and expects and has_field(response, expects) and not has_field(response, needs))
+    if request.is_written_by_caller or not _is_problem(response):
+        return False
+    if response.status in (404, 405):
+        return bool(_NEEDED_ROUTES.fullmatch(request.path))
+    # A DELETE gets this reason for its condition if a proxy has changed its path.
+    return response.status == 400 and response.json().get("reason") == "unknown" and request.method != "DELETE"
 
 
 def is_caused_by_sharing(error: TenureError) -> bool:
     """Whether an entry of a shared request may not have got this error in a request of its own."""
-    return isinstance(error, SlowEntryError) or is_missing_route(error) or getattr(error, "code", "") == "too_large"
+    return isinstance(error, SlowEntryError) or getattr(error, "code", "") == "too_large"
 
 
 def is_rate_limit(error: TenureError) -> bool:
@@ -78,6 +89,11 @@ def is_rate_limit(error: TenureError) -> bool:
 def is_wrong_key_limit(error: TenureError) -> bool:
     """Whether it is the 429 that replaces 401 after many wrong keys from one address."""
     return isinstance(error, RequestError) and error.fields.get("limit") == "auth_failures"
+
+
+def old_server() -> RequestError:
+    """The error for a response for which `is_from_old_server` holds."""
+    return RequestError("the server is too old for this client (upgrade the servers first)", code="not_supported")
 
 
 def closed() -> UnavailableError:
@@ -119,6 +135,10 @@ def error_in(problem: Mapping[str, Any], retry_after: float = 0.0) -> TenureErro
     if code in ("exists", "absent", "conflict"):
         return ConflictError(detail, code=code, fields=problem)
     return RequestError(detail, code=code, fields=problem)
+
+
+def _is_problem(response: Response) -> bool:
+    return has_field(response, "code") and str(response.json().get("type")).startswith("urn:tenure:")
 
 
 def _of_another(response: Response, server: str, retry_after: float) -> TenureError:

@@ -129,15 +129,14 @@ class Attempts:
         if left <= 0:
             late = self._route.late_error()
             raise OutcomeUnknownError(str(late)) if self._open else self._failure or late
-        interval = max(CHECK_INTERVAL, self._request.check_interval_min)
         if self._is_next_due or (now < self._give_up_at and self._is_hedge_due(now)):
             attempts = [self._begin(now), *self._open]
-            attempts[0].wait = min(interval, self._delay, self._timeout, left)
+            attempts[0].wait = min(CHECK_INTERVAL, self._delay, self._timeout, left)
             attempts[0].connect_timeout = min(attempts[0].connect_timeout, left)
         elif self._open and now < self._give_up_at:
             attempts = self._open.copy()
             until = self._hedge_at if now < self._hedge_at < self._give_up_at else self._give_up_at
-            attempts[0].wait = min(interval, until - now, left)
+            attempts[0].wait = min(CHECK_INTERVAL, until - now, left)
         else:
             raise self._give_up()
         for earlier in attempts[1:]:

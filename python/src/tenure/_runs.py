@@ -46,7 +46,7 @@ class Run:
 
     def __init__(self, path: str | None = None) -> None:
         self.path = path
-        """That of the job. `None` at a server without jobs, where a run is a lock with a delay."""
+        """That of the job. `None` if the limit `sessions` has made the run a lock with a delay."""
         self.scheduled_at: str | None = None
         self.time_zone: str | None = None
         self.entry: Entry | None = None

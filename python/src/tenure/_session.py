@@ -42,10 +42,10 @@ class Session(Lease):
         self.releases: OrderedDict[Ticket, None] = OrderedDict()
         """Those that the keeper has to release."""
         self.can_share_releases = True
-        """False if the keeper's shared request has met an older server, or was too large."""
+        """False if the keeper's shared request was too large or too slow."""
         self.lost: dict[Ticket, None] = {}
         """Those that are lost and not released."""
-        self.waiters, self.reporter = Waiters(opened.get("cursor")), Reporter()
+        self.waiters, self.reporter = Waiters(opened["cursor"]), Reporter()
         self.is_closing = False
         """Whether it ends after its work."""
         self.is_renewed = True

@@ -22,7 +22,7 @@ def follow(transport: Transport, session: Session) -> None:
     """Receives updates while the session has tickets. Closes the transport when it ends."""
     failures, earliest = 0, 0.0
     try:
-        while session.waiters.share_wait and session.is_renewed and not session.is_over():
+        while session.is_renewed and not session.is_over():
             if not session.tickets:
                 session.wait_wakeup.wait()
                 continue
@@ -67,8 +67,8 @@ def _record_failure(session: Session, error: TenureError) -> None:
     code = error.code if isinstance(error, RequestError) else None
     if isinstance(error, RequestError) and code == "session_ended":
         session.finish(Cause.of(error.fields))
-    elif _problems.is_missing_route(error) or code == "bad_request":
-        session.waiters.fall_back()
+    elif isinstance(error, RequestError) and code in ("not_supported", "bad_request"):
+        session.waiters.fail_all(error)
     elif (code or getattr(error, "is_final", False)) and not session.is_valid(now()):
         # A rejected key or certificate was not replaced in time. The waiters get that error, too.
         session.waiters.repeat_all()

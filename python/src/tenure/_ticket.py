@@ -54,8 +54,6 @@ class Ticket(GrantState):
         """Whether the server may have the request, although the last attempt was rejected."""
         self.lease = ""
         self.run: Run | None = None
-        self.reserved_until = 0.0
-        """Before this time no other client gets the lock of a run, even if it is released."""
         self.undo: tuple[str, Mapping[str, Any]] | None = None
         """Path and body of the request that ends it, if that is no release."""
         self.is_handed_over = False

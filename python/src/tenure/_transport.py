@@ -16,7 +16,15 @@ from tenure._events import EventReader
 from tenure._http import Body, NoResponseError, Request, Response, Stream, read_head, read_response, send_request
 from tenure._io import BlockingIo, Io, LoopIo, connect_to_any, result, running_loop
 from tenure._pool import Connection, Pool
-from tenure._problems import OverloadError, error_of, forked, has_field, is_wrong_key_limit
+from tenure._problems import (
+    OverloadError,
+    error_of,
+    forked,
+    has_field,
+    is_from_old_server,
+    is_wrong_key_limit,
+    old_server,
+)
 from tenure._resolver import Resolver
 from tenure._route import CHECK_INTERVAL, Attempt, Attempts, Choice, Route
 from tenure._settings import this_process
@@ -252,7 +260,7 @@ class Transport:
             except OSError as error:
                 hint = _certificate_hint(server, credentials, error)
                 raise _not_executed(f"{server.url} gave no answer", error, hint) from None
-            raise _error_of(response, server, credentials)
+            raise old_server() if is_from_old_server(request, response) else _error_of(response, server, credentials)
         except BaseException:
             stream.close()
             raise
@@ -395,7 +403,9 @@ class _Sending:
         transport, connection = self._transport, self.connections[attempt]
         server, pool = transport.route.servers[attempt.index], transport._pools[attempt.index]
         error = _error_of(response, server, connection.credentials) if response.status >= 300 else None
-        if not error and self._request.expects and not has_field(response, self._request.expects):
+        if is_from_old_server(self._request, response):
+            error = old_server()
+        elif not error and self._request.expects and not has_field(response, self._request.expects):
             text = f"{server.url}: status {response.status} from something that is not a Tenure server"
             error = OutcomeUnknownError(f"{text}: check the URL and any proxy")
         if error is None or isinstance(error, RequestError):

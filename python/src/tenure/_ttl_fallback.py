@@ -3,7 +3,6 @@
 import logging
 from collections.abc import Callable
 
-from tenure._arguments import TTL_MIN
 from tenure._session import Session
 from tenure.errors import RequestError
 
@@ -13,28 +12,19 @@ _WARNING = "the API key's max_ttl is below %g s, so locks last only %g s if this
 class TtlFallback:
     """The clients of a driver share one, and so log one warning."""
 
-    def __init__(self, usual_ttl: float) -> None:
-        self._usual_ttl = usual_ttl
+    def __init__(self) -> None:
         self._has_warned = False
 
     def open(self, request: Callable[[float], Session], wanted_ttl: float) -> Session:
         """Tries the whole TTL for each session, because the key can change."""
-        ttl = wanted_ttl
-        while True:
-            try:
-                session = request(ttl)
-                break
-            except RequestError as error:
-                if error.fields.get("field") != "ttl" or (shorter := self._shorten(ttl, error)) >= ttl:
-                    raise
-                ttl = shorter
-        if ttl < wanted_ttl and not self._has_warned:
+        try:
+            return request(wanted_ttl)
+        except RequestError as error:
+            if error.fields.get("limit") != "ttl_ms":
+                raise
+            ttl = float(error.fields["max"]) / 1000
+        session = request(ttl)
+        if not self._has_warned:
             self._has_warned = True
             session.reporter.log(logging.WARNING, _WARNING, wanted_ttl, ttl)
         return session
-
-    def _shorten(self, ttl: float, error: RequestError) -> float:
-        if error.fields.get("limit") == "ttl_ms":
-            return float(error.fields["max"]) / 1000
-        # An older server does not send its maximum. A key that allows the usual TTL gets no less.
-        return max(ttl / 2, self._usual_ttl if ttl > self._usual_ttl else TTL_MIN)

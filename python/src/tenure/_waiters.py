@@ -1,10 +1,12 @@
 """The requests of a session that wait for locks, and the updates that the session's wait has for them."""
 
+import copy
 from collections.abc import Mapping, Sequence
 from typing import Any
 
 from tenure._http import Request
 from tenure._sync import Latch
+from tenure.errors import RequestError
 
 
 class Mailbox:
@@ -13,6 +15,8 @@ class Mailbox:
     def __init__(self, request_id: str, names: Sequence[str], owner: str) -> None:
         self.keys: list[object] = [request_id, *[(name, owner) for name in names]]
         self.grant: Mapping[str, Any] | None = None
+        self.error: RequestError | None = None
+        """Why no grant can come from the session's wait."""
         self.is_due = True
         """Whether the request has to be sent."""
         self.is_queued = False
@@ -35,10 +39,8 @@ class Mailbox:
 class Waiters:
     """The mailboxes of one session."""
 
-    def __init__(self, cursor: str | None) -> None:
+    def __init__(self, cursor: str) -> None:
         self.cursor = cursor
-        self.share_wait = cursor is not None
-        """False at an older server, where each waiter holds a request of its own."""
         self.answered_at = 0.0
         """When a server has last responded to the wait or to an acquire."""
         self._mailboxes: dict[object, Mailbox] = {}
@@ -46,10 +48,6 @@ class Waiters:
 
     def __contains__(self, request_id: str) -> bool:
         return request_id in self._mailboxes
-
-    def count(self) -> int:
-        """The number of requests."""
-        return len(self._distinct)
 
     def is_queued(self, request_id: str) -> bool:
         """Whether the server has queued a request, and has reported nothing about it since."""
@@ -100,11 +98,11 @@ class Waiters:
                 request.abort()
             mailbox.wake()
 
-    def fall_back(self) -> None:
-        """Records that a server does not have the routes of the session."""
-        if self.share_wait:
-            self.share_wait = False
-            self.repeat_all()
+    def fail_all(self, error: RequestError) -> None:
+        """Gives each caller that has to wait the final error of the session's wait."""
+        for mailbox in self._all():
+            mailbox.error = copy.copy(error)
+            mailbox.wake()
 
     def _all(self) -> dict[Mailbox, None]:
         return self._distinct.copy()

@@ -148,8 +148,8 @@ def once(
     ttl: object,
     template: object,
 ) -> Wanted:
-    """A job. At a server without jobs it is a lock with a delay of nine tenths of the interval, so that the jitter of
-    a timer does not skip a run."""
+    """A job. Without a session of its own it is a lock with a delay of nine tenths of the interval, so that the
+    jitter of a timer does not skip a run."""
     if (every is None) == (schedule is None):
         raise TypeError("once() needs either every or schedule, but not both")
     if schedule is None and time_zone is not None:

@@ -39,8 +39,6 @@ log = logging.getLogger("tenure")
 
 # Before the name of each lock.
 LOCK_PREFIX = "dragonflow/"
-# That of a client by default, in seconds.
-_USUAL_TTL = 30.0
 # The topic that every controller listens to.
 SEND_ALL_TOPIC = "D"
 # What tells a controller to read the database again.
@@ -75,7 +73,7 @@ class DbDriver:
     def initialize(self, db_ip: str, db_port: int, **args: Any) -> None:
         """Sets the servers: those of `remote_db_hosts`, if there is a configuration."""
         config = args.get("config")
-        self._ttl_fallback = TtlFallback(_USUAL_TTL)
+        self._ttl_fallback = TtlFallback()
         self._tenure = self._connect_for_locks(config.remote_db_hosts if config else [f"{db_ip}:{db_port}"])
         self._grants = {}
 

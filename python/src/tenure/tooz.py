@@ -271,7 +271,7 @@ class TenureDriver(coordination.CoordinationDriverCachedRunWatchers):
             raise
 
     def _connect(self) -> None:
-        fallback = TtlFallback(self._settings.get("session_ttl", TIMEOUT_DEFAULT))
+        fallback = TtlFallback()
         for ttl in sorted(set(self._timeouts), reverse=True):
             client = self._clients[ttl] = Tenure(**{**self._settings, "session_ttl": ttl})
             client._client = client._client.with_ttl_fallback(fallback)
