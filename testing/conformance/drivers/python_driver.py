@@ -115,7 +115,7 @@ class Driver:
         except (RuntimeError, LockLostError):
             say("ended", id)
         except (RequestError, UnavailableError) as error:
-            say("error", id, code_of(error))
+            say("error", id, code_of(error), *str(error).split())
 
     async def _close(self, id: str, limit: list[str]) -> None:
         await self._locks.close(*limit)

@@ -87,7 +87,7 @@ class Driver(logging.Handler):
         try:
             say("ended" if await self._client.once(name, every, job) else "skipped", id)
         except RequestError as error:
-            say("error", id, error.code)
+            say("error", id, error.code, error)
 
     async def _release(self, id: str) -> None:
         say(f"released {id}" if await self._grants.pop(id).release() else f"error {id} lost")

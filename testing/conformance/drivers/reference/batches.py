@@ -25,13 +25,16 @@ class Waiter:
     is_queued: bool = False
     grant: Fields | None = None
     """From the session's wait."""
+    error: RequestError | None = None
+    """Rule 23: that of the session's wait."""
     has_news: asyncio.Event = field(default_factory=asyncio.Event)
 
     def body(self) -> Fields:
-        """The fields that all routes for an acquire have."""
+        """Its entry in a request."""
         wait = min(max(self.until - now(), 0), WAIT_MAX)
         size = {"permits": self.permits} if self.permits else {}
-        return {**size, "request_id": self.request_id, "owner": self.owner, "wait": math.ceil(wait * 1000) / 1000}
+        identity = {"name": self.name, "request_id": self.request_id, "owner": self.owner}
+        return {**size, **identity, "wait": math.ceil(wait * 1000) / 1000}
 
 
 Entry = tuple[Waiter, "asyncio.Future[Fields]"]
@@ -74,7 +77,7 @@ class Batches:
         del self._pending[group]
 
     async def _send_batch(self, batch: list[Entry], *, is_alone: bool) -> None:
-        requests = [{"name": waiter.name, **waiter.body()} for waiter, _ in batch]
+        requests = [waiter.body() for waiter, _ in batch]
         outcomes = await self._outbox.send(requests, is_alone=is_alone)
         for (_, result), outcome in zip(batch, outcomes, strict=True):
             if result.done() or isinstance(outcome, TransientError):

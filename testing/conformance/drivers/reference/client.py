@@ -130,7 +130,7 @@ class Client:
                 sent = now()
                 opened = await self._servers.call("/v1/sessions", {"ttl": self._ttl})
                 self._sessions.append(Session(self._servers, opened, sent))
-                waiters = self._waiters = Waiters(self._sessions[-1], opened.get("cursor"))
+                waiters = self._waiters = Waiters(self._sessions[-1], opened["cursor"])
             return waiters
 
     async def _exit(self) -> None:

@@ -1,6 +1,7 @@
 """Tells successes, final errors and failures apart."""
 
 import json
+import re
 from typing import Any
 
 from reference.bugs import has_bug
@@ -20,7 +21,10 @@ MARKS = {
     "start": {"started"},
     "finish": {"recorded"},
 }
-NO_SUCH_ROUTE = ("not_found", "method_not_allowed")
+# Rule 23: a further field of a success, and the routes, that only too old a server lacks.
+NEEDED_FIELDS = {"sessions": "cursor", "plan": "hold"}
+NEEDED_ROUTES = re.compile(r"/v1/(sessions/[^/]+/(acquire|release|wait|compare)|jobs/[^/]+/(plan|start))")
+TOO_OLD = "the server is too old for this client (upgrade the servers first)"
 
 
 class RequestError(Exception):
@@ -68,6 +72,8 @@ def parse(path: str, status: int, location: str, content: bytes) -> Fields:
         fields: Fields = json.loads(content) if content.startswith(b"{") else {}
     except ValueError:
         fields = {}
+    if _is_too_old(path, status, fields) and not has_bug("accepts_old_server"):
+        raise RequestError("not_supported", message=TOO_OLD)
     if status < 300 and (fields.keys() & MARKS[path.rpartition("/")[2]] or has_bug("foreign_200_is_success")):
         return fields
     if str(fields.get("type")).startswith("urn:tenure:") or ("code" in fields and has_bug("trusts_any_code")):
@@ -99,3 +105,15 @@ def outcome_of(result: Fields, success: str) -> Outcome:
     if error := result.get("error"):
         return RequestError(error["code"]) if has_bug("errors_of_entries_are_final") else classify(error)
     return dict(result[success])
+
+
+def _is_too_old(path: str, status: int, fields: Fields) -> bool:
+    """Rule 23."""
+    verb = path.rpartition("/")[2]
+    if status < 300:
+        return verb in NEEDED_FIELDS and bool(fields.keys() & MARKS[verb]) and NEEDED_FIELDS[verb] not in fields
+    if not str(fields.get("type")).startswith("urn:tenure:"):
+        return False
+    if status in (404, 405):
+        return bool(NEEDED_ROUTES.fullmatch(path))
+    return status == 400 and fields.get("reason") == "unknown"

@@ -4,7 +4,7 @@ import asyncio
 import contextlib
 import json
 from collections.abc import Callable, Coroutine
-from urllib.parse import quote, urlsplit
+from urllib.parse import urlsplit
 
 from reference.bugs import has_bug
 from reference.credentials import Credentials
@@ -20,11 +20,6 @@ RESPONSE_MAX = 5.0
 NO_RESPONSE = "no response"
 POOLED_CONNECTIONS_MAX = 16
 ACQUIRES_MAX = 12
-
-
-def lock_path(name: str, verb: str) -> str:
-    """The route of one lock."""
-    return f"/v1/locks/{quote(name, safe='')}/{verb}"
 
 
 class Servers:

@@ -8,7 +8,7 @@ import logging
 from reference.bugs import has_bug
 from reference.comparisons import Comparisons
 from reference.outbox import Outbox
-from reference.responses import NO_SUCH_ROUTE, Fields, Outcome, RequestError, SlowEntryError, TransientError, outcome_of
+from reference.responses import Fields, Outcome, RequestError, SlowEntryError, TransientError, outcome_of
 from reference.runtime import TIMER_INTERVAL, back_off, now, spawn
 from reference.servers import NO_RESPONSE, Servers
 from reference.work import Work
@@ -43,7 +43,6 @@ class Session:
         self._losses: dict[tuple[str, int], str] = {}
         self._recalls: set[tuple[str, int]] = set()
         self._releases = Outbox(servers.pool, self._send_releases)
-        self._can_share_releases = True
         self._cancellations = asyncio.Semaphore(1000 if has_bug("cancellations_fill_pool") else CANCELLATIONS_MAX)
         self._last_failure = ""
         self._valid_until: float = sent + opened["valid_for"]
@@ -103,17 +102,16 @@ class Session:
         """Returns the outcome of each attempt. A request of its own needs one of the `slots`."""
         outcomes: list[Outcome] = []
         while not (self.has_ended.is_set() or (outcomes and has_bug("releases_once"))):
-            can_share = self._can_share_releases and not ("request_id" in entry and has_bug("cancels_alone"))
-            is_alone = bool(outcomes) or not can_share
+            is_alone = bool(outcomes) or ("request_id" in entry and has_bug("cancels_alone"))
             async with slots if is_alone else contextlib.nullcontext():
                 [outcome] = await self._releases.send([entry], is_alone=is_alone)
             if isinstance(outcome, SlowEntryError) and "request_id" in entry and not has_bug("splits_cancellations"):
                 continue
             outcomes.append(outcome)
             code = outcome.code if isinstance(outcome, RequestError) else None
-            if code in NO_SUCH_ROUTE and not has_bug("needs_shared_release"):
-                self._can_share_releases = False
-            elif not isinstance(outcome, TransientError) and code not in ("unauthenticated", "limit", "bug"):
+            # Rule 23: the repetition goes alone, and so by another route.
+            is_repeated = code in ("unauthenticated", "limit", "bug") or (code == "not_supported" and not is_alone)
+            if not (is_repeated or isinstance(outcome, TransientError)):
                 break
             await back_off(len(outcomes) - 1)
         return outcomes

@@ -5,21 +5,20 @@ import contextlib
 
 from reference.batches import Batches, Waiter
 from reference.bugs import has_bug
-from reference.responses import NO_SUCH_ROUTE, Fields, OverloadError, RequestError, TransientError
+from reference.responses import Fields, OverloadError, RequestError, TransientError
 from reference.runtime import TIMER_INTERVAL, back_off, now, run_until, spawn
-from reference.servers import HOLD, lock_path
+from reference.servers import HOLD
 from reference.session import LATE, Session, log
 
 
 class Waiters:
     """The acquires in progress of one session."""
 
-    def __init__(self, session: Session, cursor: str | None) -> None:
+    def __init__(self, session: Session, cursor: str) -> None:
         self.session = session
         self._cursor = cursor
         self._batches = Batches(session)
         self._by_owner: dict[str, Waiter] = {}
-        self._is_server_older = cursor is None and not has_bug("ignores_missing_cursor")
         spawn(self._follow_news())
 
     async def acquire(self, waiter: Waiter) -> Fields:
@@ -42,9 +41,8 @@ class Waiters:
     async def _wait_for_grant(self, waiter: Waiter) -> Fields:
         while not waiter.grant:
             waiter.has_news.clear()
-            is_held = self._is_server_older
             try:
-                waiter.grant = await (self._send_held(waiter) if is_held else self._batches.send(waiter))
+                waiter.grant = await self._batches.send(waiter)
             except RequestError as error:
                 if error.code == "waiting":
                     waiter.is_queued = True
@@ -54,7 +52,7 @@ class Waiters:
                         raise RequestError("held") from error
                     self.session.comparisons.close(waiter.request_id)
                     self._assign_id(waiter)
-                elif is_held or not self._fall_back(error):
+                else:
                     raise
         # Rule 8: a grant needs a session that is valid now.
         while not self.session.is_valid():
@@ -66,25 +64,18 @@ class Waiters:
             waiter.has_news.clear()
         if has_bug("polls"):
             await asyncio.sleep(HOLD)
-        elif not self._is_server_older:
+        else:
             await self.session.comparisons.wait(waiter.request_id, waiter.name, waiter.has_news)
+        if waiter.error and not waiter.grant:
+            raise waiter.error
         if has_bug("new_request_after_news"):
             await self.session.cancel(waiter.name, waiter.request_id)
             self._assign_id(waiter)
 
-    async def _send_held(self, waiter: Waiter) -> Fields:
-        servers = self.session.servers
-        body = {**waiter.body(), "session": self.session.secret, "hold": 0 if has_bug("polls") else HOLD}
-        async with servers.pool if has_bug("held_requests_in_pool") else contextlib.nullcontext():
-            return await servers.call(lock_path(waiter.name, "acquire"), body)
-
-    def _fall_back(self, error: RequestError) -> bool:
-        """Rule 23. False if the error does not show an older server."""
-        if error.code not in NO_SUCH_ROUTE or has_bug("no_fallback"):
-            return False
-        self._is_server_older = True
-        self._send_all_again()
-        return True
+    def _fail_all(self, error: RequestError) -> None:
+        for waiter in self._by_owner.values():
+            waiter.error = error
+            waiter.has_news.set()
 
     def _send_all_again(self) -> None:
         for waiter in self._by_owner.values():
@@ -93,7 +84,7 @@ class Waiters:
     async def _follow_news(self) -> None:
         session, failures = self.session, 0
         hold = 25 if has_bug("long_hold") else 0.5 if has_bug("short_hold") else HOLD
-        while session.is_renewed and not (session.has_ended.is_set() or self._is_server_older):
+        while session.is_renewed and not session.has_ended.is_set():
             if not (self._by_owner or session.running or has_bug("waits_while_idle")):
                 await asyncio.sleep(TIMER_INTERVAL)
                 continue
@@ -104,7 +95,8 @@ class Waiters:
             except (TransientError, RequestError) as error:
                 if isinstance(error, RequestError):
                     session.check_end(error)
-                    self._fall_back(error)
+                    if error.code == "not_supported" and not has_bug("keeps_error_of_wait"):
+                        self._fail_all(error)
                 if isinstance(error, OverloadError) and not has_bug("relies_on_refused_wait"):
                     self._send_all_again()
                 if has_bug("wait_ends_at_failure"):
@@ -130,7 +122,7 @@ class Waiters:
             self.session.report(news)
         for grant in news["granted"]:
             waiter = self._by_owner.get(grant["owner"])
-            if waiter and waiter.request_id == grant["request_id"] and not self._is_server_older:
+            if waiter and waiter.request_id == grant["request_id"]:
                 waiter.grant = grant
                 waiter.has_news.set()
             elif has_bug("releases_unknown_grants"):

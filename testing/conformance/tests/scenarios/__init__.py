@@ -11,6 +11,7 @@ from scenarios import (  # noqa: F401
     lost_writes,
     news,
     notices,
+    old_server,
     one_fault,
     overload,
     requests,

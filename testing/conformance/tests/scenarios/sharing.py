@@ -1,7 +1,7 @@
 """Callers of different names that share their requests."""
 
 from driver import Driver
-from faults import delay, fail_entries, problem, respond, when
+from faults import delay, fail_entries, problem, when
 from fixture import Fixture
 from scenarios.registry import NO_REPLY, rule
 from scenarios.steps import LONG_TTL
@@ -29,13 +29,6 @@ async def callers_share_requests_and_get_their_own_results(fixture: Fixture) -> 
 async def failed_entries_are_repeated_alone(fixture: Fixture) -> None:
     slow = when(lambda exchange: exchange.is_shared, fail_entries(problem(504, "unknown", reason="slow")))
     fixture.proxy.request_faults = dict.fromkeys(VERBS, slow)
-    await acquire_and_release(fixture, await fixture.start_driver(LONG_TTL), 40)
-
-
-@rule(31, finds={"needs_shared_release": "is still held"})
-async def releases_meet_an_older_server(fixture: Fixture) -> None:
-    missing = respond(problem(404, "not_found"))
-    fixture.proxy.request_faults["release"] = when(lambda exchange: exchange.is_session_route, missing)
     await acquire_and_release(fixture, await fixture.start_driver(LONG_TTL), 40)
 
 

@@ -1,11 +1,11 @@
-"""The order and the cost of waiters, also with an older server."""
+"""The order and the cost of waiters."""
 
 import asyncio
 import signal
 import time
 
-from exchange import Exchange, Response
-from faults import Gate, delay, problem, respond, when
+from exchange import Exchange
+from faults import Gate, delay, when
 from fixture import Fixture
 from harness.waiting import wait_until
 from scenarios.registry import NO_REPLY, rule
@@ -14,7 +14,6 @@ from scenarios.steps import (
     LONG_TTL,
     expect_served_in_order,
     queue,
-    queue_before_a_rival,
     wait_until_told_to_wait,
 )
 
@@ -92,67 +91,3 @@ async def waiter_of_a_killed_client_is_passed(fixture: Fixture) -> None:
     await wait_until("the waiter is absent", is_absent)
     await cluster.release(blocker)
     await cluster.acquire("busy")
-
-
-@rule(
-    23,
-    finds={
-        "ignores_missing_cursor": "a route that",
-        "held_requests_in_pool": "hold a request",
-        "polls": "hold a request",
-    },
-)
-async def each_waiter_holds_a_request_at_an_older_server(fixture: Fixture) -> None:
-    async def remove_cursor(exchange: Exchange) -> None:
-        exchange.change_response(cursor=None)
-
-    proxy = fixture.proxy
-    proxy.response_faults["sessions"] = remove_cursor
-    remove_routes(fixture, problem(404, "not_found"), "acquire", "wait")
-    driver = await fixture.start_driver(LONG_TTL)
-    blocker = await queue_before_a_rival(fixture, driver)
-    assert not proxy.received("wait"), "the client uses a route that the server does not have"
-    count = 70
-    for number in range(count):
-        driver.send(f"acquire other{number} busy forever")
-    await wait_for_held_requests(fixture, count + 1)
-    await driver.acquire("a")
-    # The node responds to the client with `waiting`, and to the copy when the client has sent the request again.
-    await proxy.received("acquire")[0].replay()
-    await fixture.cluster.release(blocker)
-    await driver.expect_grant("waiter")
-
-
-@rule(23, finds={"no_fallback": "hold a request"})
-async def waiter_keeps_its_position_when_the_wait_meets_an_older_server(fixture: Fixture) -> None:
-    driver = await fixture.start_driver(LONG_TTL)
-    blocker = await queue_before_a_rival(fixture, driver)
-    await wait_until_told_to_wait(fixture)
-    remove_routes(fixture, problem(405, "method_not_allowed"), "acquire", "wait")
-    await wait_for_held_requests(fixture, 1)
-    await fixture.cluster.release(blocker)
-    await driver.expect_grant("waiter")
-
-
-@rule(23, finds={"no_fallback": "got `error not_found`"})
-async def acquire_meets_an_older_server(fixture: Fixture) -> None:
-    driver = await fixture.start_driver(LONG_TTL)
-    blocker = await queue(fixture, driver)
-    remove_routes(fixture, problem(404, "not_found"), "acquire")
-    await driver.acquire("a")
-    await fixture.cluster.release(blocker)
-    await driver.expect_grant("waiter")
-
-
-def remove_routes(fixture: Fixture, error: Response, *verbs: str) -> None:
-    for verb in verbs:
-        fixture.proxy.request_faults[verb] = when(lambda exchange: exchange.is_session_route, respond(error))
-
-
-async def wait_for_held_requests(fixture: Fixture, count: int) -> None:
-    def are_held() -> bool:
-        attempts = (each for each in fixture.proxy.received("acquire") if not each.is_session_route)
-        held = (each for each in attempts if each.status is None and each.body.get("hold") != 0)
-        return len({each.body["request_id"] for each in held}) >= count
-
-    await wait_until(f"{count} waiters hold a request", are_held)
