@@ -25,7 +25,7 @@ def block(language: str) -> str:
 
 @pytest.fixture(scope="module")
 def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with only this package. pip builds the wheel in order to install it."""
+    """A directory with only this package and what it requires. pip builds the wheel in order to install it."""
     directory = tmp_path_factory.mktemp("site")
     command = [sys.executable, "-m", *shlex.split(block("sh")), "--quiet", "--target", str(directory)]
     subprocess.run(command, cwd=ROOT, timeout=5 * SOON, check=True)
@@ -34,7 +34,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture
 def distribution(site: Path) -> importlib.metadata.Distribution:
-    [only] = importlib.metadata.distributions(path=[str(site)])
+    [only] = importlib.metadata.distributions(name="tenure", path=[str(site)])
     return only
 
 
@@ -44,9 +44,9 @@ def test_wheel_has_both_licenses(distribution: importlib.metadata.Distribution) 
         assert distribution.read_text(f"licenses/{name}") == (ROOT / name).read_text()
 
 
-def test_wheel_has_types_and_no_dependencies(distribution: importlib.metadata.Distribution, site: Path) -> None:
+def test_wheel_has_types_and_one_dependency(distribution: importlib.metadata.Distribution, site: Path) -> None:
     assert (site / "tenure/py.typed").exists()
-    assert not distribution.requires
+    assert distribution.requires == ["tomli >=1.1; python_version < '3.11'"]
     assert distribution.metadata["Requires-Python"] == ">=3.10"
 
 

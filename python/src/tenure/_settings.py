@@ -20,9 +20,9 @@ from tenure._signals import raise_if_from_handler
 from tenure.errors import SettingsError
 
 if sys.version_info >= (3, 11):
-    from tomllib import loads as parse_toml
+    import tomllib
 else:
-    from tenure._toml import parse as parse_toml
+    import tomli as tomllib
 
 DEFAULT_URL = "http://127.0.0.1:7420"
 KEY_FILE = "api-key"
@@ -253,7 +253,7 @@ def header_fault(name: str, value: object) -> str | None:
 
 def _from_file(path: Path, text: str) -> _File:
     try:
-        content: dict[str, Any] = parse_toml(text)
+        content: dict[str, Any] = tomllib.loads(text)
     except (ValueError, RecursionError) as error:
         raise_if_from_handler(error)
         # Only the place: the line may contain the key.
@@ -313,7 +313,7 @@ def _default_url(environment: Mapping[str, str]) -> str:
 def _url_in(path: Path) -> str | None:
     """A file that cannot be read is no proof of a login."""
     try:
-        url = parse_toml(path.read_text(encoding="utf-8").removeprefix("\ufeff")).get("url")
+        url = tomllib.loads(path.read_text(encoding="utf-8").removeprefix("\ufeff")).get("url")
     except (OSError, ValueError, RecursionError) as error:
         raise_if_from_handler(error)
         return None
