@@ -142,6 +142,15 @@ def test_paths_in_the_url_of_a_file_start_at_that_file(file: Path, tmp_path: Pat
         assert found().url == url.format(meant)
 
 
+def test_certificate_is_not_looked_for_in_the_working_directory(
+    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.chdir(tmp_path)
+    file.write_text('url = "etcd://h?ca=ca.pem"')
+    (tmp_path / "ca.pem").touch()
+    assert found().url == f"etcd://h?ca={file.parent}/ca.pem"
+
+
 def test_data_below_the_working_directory_is_still_found(
     file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -66,17 +66,6 @@ def full(written: str, base: Path = Path()) -> Path:
     return _absolute(base / _with_home(written))
 
 
-def file(written: str, base: Path = Path()) -> Path:
-    """The full path of a file that is only read."""
-    meant, literal = full(written, base), _absolute(Path(written))
-    if _is_same(meant, literal) or not os.path.exists(literal):
-        return meant
-    if not os.path.exists(meant):
-        return _use_literal(written, meant, literal)
-    _warn(f"the path `{written}` means {meant}, not {literal}, which also exists: write the full path")
-    return meant
-
-
 def url(written: str, base: Path) -> str:
     """The URL in a file of this directory with full paths. Raises `UnclearPathError`."""
     address, mark, query = written.strip().partition("?")
@@ -91,7 +80,7 @@ def url(written: str, base: Path) -> str:
 
     def option(pair: str) -> str:
         name, _, value = pair.partition("=")
-        return f"{name}={_encoded(file(unquote(value), base))}" if name in _FILE_OPTIONS and value else pair
+        return f"{name}={_encoded(full(unquote(value), base))}" if name in _FILE_OPTIONS and value else pair
 
     return address + mark + "&".join(map(option, query.split("&")))
 
@@ -121,7 +110,8 @@ def _data(written: str, base: Path, evidence: Callable[[Path], Path]) -> Path:
             f"`{written}` means {meant}, but there is also data in {literal}: write the full path of the one to use"
         )
     if is_elsewhere:
-        return _use_literal(written, meant, literal)
+        _warn(f"`{written}` means {meant}, but {literal} exists and is used instead: write its full path, or move it")
+        return literal
     if not is_there and written.startswith("~") and not _with_home(written).is_absolute():
         raise UnclearPathError(
             f"the home directory in `{written}` is not known: write the full path, or ./{written} for a name that"
@@ -154,11 +144,6 @@ def _absolute(path: Path) -> Path:
 
 def _is_same(one: Path, other: Path) -> bool:
     return one == other or (os.path.exists(one) and os.path.exists(other) and one.samefile(other))
-
-
-def _use_literal(written: str, meant: Path, literal: Path) -> Path:
-    _warn(f"`{written}` means {meant}, but {literal} exists and is used instead: write its full path, or move it")
-    return literal
 
 
 @lru_cache(maxsize=64)

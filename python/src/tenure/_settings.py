@@ -133,7 +133,7 @@ def find(given: Settings, environment: Mapping[str, str] = os.environ, system: P
     # A proxy carries the requests for loopback, too, and can be on another machine.
     stays_local = all(server.socket or (server.is_local() and not found.proxy) for server in servers)
     if found.api_key is None and servers and stays_local and (data := _paths.data_directory(environment)):
-        path = _paths.file(os.path.join(data, KEY_FILE))
+        path = _paths.full(os.path.join(data, KEY_FILE))
         # The user has not named this file, so it may belong to another user.
         if (text := _read_optional(path, lambda *_: True, forbidden)) is not None:
             found = replace(found, api_key=key_in(text, str(path)))
@@ -193,7 +193,7 @@ def _files(environment: Mapping[str, str], system: Path) -> Iterator[Path]:
 
 def _from_variables(variables: Mapping[str, str]) -> Settings:
     def path(name: str) -> Path | None:
-        return _paths.file(variables[name]) if name in variables else None
+        return _paths.full(variables[name]) if name in variables else None
 
     api_key = None
     if text := variables.get("TENURE_API_KEY"):
