@@ -189,6 +189,14 @@ def test_files_of_windows_editors_are_read(file: Path) -> None:
     assert (found().url, found().api_key) == ("http://a:1", "a-secret")
 
 
+@pytest.mark.parametrize("is_in_use", [True, False], ids=["used", "missed"])
+def test_login_in_utf16_is_reported(file: Path, tmp_path: Path, is_in_use: bool) -> None:
+    file.write_text('url = "http://a:1"', encoding="utf-16")
+    config = tmp_path / (".config" if is_in_use else "other")
+    with pytest.raises(tenure.SettingsError, match=f"{re.escape(str(file))}: it is not UTF-8: save it as UTF-8"):
+        _settings.find(Settings(), {"XDG_CONFIG_HOME": str(config)}, tmp_path)
+
+
 @pytest.mark.parametrize(("variable", "place"), [("APPDATA", "tenure"), ("USERPROFILE", ".config/tenure")])
 def test_file_is_found_on_windows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, place: str) -> None:
     (tmp_path / place).mkdir(parents=True)

@@ -311,10 +311,11 @@ def _default_url(environment: Mapping[str, str]) -> str:
 
 
 def _url_in(path: Path) -> str | None:
-    """A file that cannot be read is no proof of a login."""
+    """A file that cannot be opened is no proof of a login. One in UTF-16 can be a login of the command."""
+    text = _read_optional(path, lambda *_: True, []) or ""
     try:
-        url = tomllib.loads(path.read_text(encoding="utf-8").removeprefix("\ufeff")).get("url")
-    except (OSError, ValueError, RecursionError) as error:
+        url = tomllib.loads(text).get("url")
+    except (ValueError, RecursionError) as error:
         raise_if_from_handler(error)
         return None
     return url if isinstance(url, str) else None
@@ -352,11 +353,11 @@ def _read_optional(
     """`None` after an error that is ignored. If that was a lack of permission, the path is added to `forbidden`."""
     try:
         # Editors of Windows put a byte order mark before a text.
-        return path.read_text(encoding="utf-8").removeprefix("\ufeff")
+        return path.read_text(encoding="utf-8-sig")
     except (OSError, UnicodeDecodeError) as error:
         raise_if_from_handler(error)
         if isinstance(error, UnicodeDecodeError):
-            raise SettingsError(f"cannot read {path}: it is not UTF-8") from None
+            raise SettingsError(f"cannot read {path}: it is not UTF-8: save it as UTF-8") from None
         if not is_ignored(path, error):
             raise unreadable(label or str(path), error) from None
         if isinstance(error, PermissionError):
