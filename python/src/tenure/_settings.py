@@ -5,6 +5,8 @@ In this order: what the caller sets; the environment (`TENURE_URL`, `TENURE_API_
 server on this machine has left in its data directory. The key and the headers of a file go only to that file's servers.
 """
 
+# Python would import this codec at its first use, when a worker that has dropped root may be unable to.
+import encodings.utf_8_sig  # noqa: F401
 import math
 import os
 import re
