@@ -86,24 +86,25 @@ def set_homes(monkeypatch: pytest.MonkeyPatch, variable: str | None, in_database
         monkeypatch.setenv("HOME", variable)
 
 
-@pytest.mark.parametrize("variable", [None, ""])
-def test_login_is_found_without_home(
-    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str | None
-) -> None:
+def test_login_is_found_without_home(file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     file.write_text('url = "http://file:1"\napi_key_file = "~/api-key"')
     (tmp_path / "api-key").write_text("a-secret")
-    set_homes(monkeypatch, variable, str(tmp_path))
+    set_homes(monkeypatch, None, str(tmp_path))
     assert (found().url, found().api_key) == ("http://file:1", "a-secret")
 
 
 @pytest.mark.parametrize("variable", ["HOME", "XDG_CONFIG_HOME"])
 @pytest.mark.parametrize("url", ["http://file:1", "http://127.0.0.1:7420?prefix=a/", "postgres://u:secret@db"])
-def test_missed_login_of_the_account_is_an_error(file: Path, tmp_path: Path, variable: str, url: str) -> None:
+def test_missed_login_of_the_account_is_an_error(
+    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, url: str
+) -> None:
     file.write_text(f'url = "{url}"')
+    monkeypatch.setenv(variable, str(tmp_path / "missing"))
     with pytest.raises(tenure.SettingsError, match=f"{re.escape(str(file))} .* set TENURE_URL") as caught:
-        _settings.find(Settings(), {variable: str(tmp_path / "missing")}, tmp_path)
+        _settings.find(Settings(), os.environ, tmp_path)
     assert "secret" not in str(caught.value)
-    assert _settings.find(Settings(), {variable: os.devnull, "TENURE_URL": "http://a"}, tmp_path).url == "http://a"
+    monkeypatch.setenv("TENURE_URL", "http://a")
+    assert _settings.find(Settings(), os.environ, tmp_path).url == "http://a"
 
 
 def test_login_of_the_caller_of_sudo_is_an_error(file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -121,16 +122,16 @@ def test_file_without_another_server_allows_the_default(file: Path, tmp_path: Pa
         file.mkdir()
     else:
         file.write_text(text)
-    assert _settings.find(Settings(), {"HOME": os.devnull}, tmp_path).url == _settings.DEFAULT_URL
+    assert _settings.find(Settings(), {"XDG_CONFIG_HOME": os.devnull}, tmp_path).url == _settings.DEFAULT_URL
 
 
-@pytest.mark.parametrize("in_database", [None, "", "."])
+@pytest.mark.parametrize(("variable", "in_database"), [(None, None), (None, "."), ("", None)])
 def test_user_may_have_no_home(
-    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, in_database: str | None
+    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str | None, in_database: str | None
 ) -> None:
     file.write_text('url = "http://file:1"')
     monkeypatch.chdir(tmp_path)
-    set_homes(monkeypatch, None, in_database)
+    set_homes(monkeypatch, variable, in_database)
     settings = _settings.find(Settings(), {"TENURE_CA": "~/ca"}, tmp_path)
     assert (settings.url, settings.ca) == (_settings.DEFAULT_URL, tmp_path / "~/ca")
 
@@ -197,13 +198,12 @@ def test_login_in_utf16_is_reported(file: Path, tmp_path: Path, is_in_use: bool)
         _settings.find(Settings(), {"XDG_CONFIG_HOME": str(config)}, tmp_path)
 
 
-@pytest.mark.parametrize(("variable", "place"), [("APPDATA", "tenure"), ("USERPROFILE", ".config/tenure")])
-def test_file_is_found_on_windows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str, place: str) -> None:
-    (tmp_path / place).mkdir(parents=True)
-    (tmp_path / place / "client.toml").write_text('url = "http://file:1"')
+def test_file_is_found_on_windows(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (tmp_path / "tenure").mkdir()
+    (tmp_path / "tenure/client.toml").write_text('url = "http://file:1"')
     with monkeypatch.context() as windows:
         windows.setattr(sys, "platform", "win32")
-        settings = _settings.find(Settings(), {variable: str(tmp_path)}, tmp_path)
+        settings = _settings.find(Settings(), {"APPDATA": str(tmp_path)}, tmp_path)
     assert settings.url == "http://file:1"
 
 

@@ -28,18 +28,10 @@ class UnclearPathError(ValueError):
     """It is not clear where the data is."""
 
 
-def home(environment: Mapping[str, str] = os.environ) -> str | None:
-    """The home directory, if there is one. systemd sets no `HOME` for a unit without `User=`."""
-    if directory := environment.get("HOME"):
-        return directory
-    if sys.platform == "win32":
-        return environment.get("USERPROFILE") or None
-    try:
-        directory = pwd.getpwuid(os.getuid()).pw_dir
-    except KeyError:
-        # A container can have no entry for its user.
-        return None
-    return directory if os.path.isabs(directory) else None
+def home() -> str | None:
+    """The home directory, if there is one. `expanduser` would make the root directory of an empty `HOME`."""
+    directory = os.path.expanduser("~")
+    return directory if os.path.isabs(directory) and os.environ.get("HOME") != "" else None
 
 
 def account_homes(environment: Mapping[str, str]) -> list[str]:
@@ -57,7 +49,7 @@ def data_directory(environment: Mapping[str, str]) -> str | None:
     """That of a server which this user has started. The default never depends on the working directory."""
     if directory := environment.get("TENURE_DATA"):
         return directory
-    states = environment.get("XDG_STATE_HOME", ""), os.path.join(home(environment) or "", ".local/state")
+    states = environment.get("XDG_STATE_HOME", ""), os.path.join(home() or "", ".local/state")
     return next((os.path.join(state, "tenure") for state in states if os.path.isabs(state)), None)
 
 
@@ -128,8 +120,6 @@ def _data(written: str, base: Path, evidence: Callable[[Path], Path]) -> Path:
 def _with_home(written: str) -> Path:
     # `~ann` is not expanded, as in the command.
     is_own = written == "~" or written.startswith(("~/", f"~{os.sep}"))
-    if is_own and sys.platform == "win32":
-        return Path(os.path.expanduser(written))
     directory = home() if is_own else None
     return Path(directory, *Path(written).parts[1:]) if directory else Path(written)
 

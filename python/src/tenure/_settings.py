@@ -186,7 +186,7 @@ def _files(environment: Mapping[str, str], system: Path) -> Iterator[Path]:
     config = environment.get("XDG_CONFIG_HOME", "")
     if os.path.isabs(config):
         yield Path(config) / "tenure/client.toml"
-    elif home := _paths.home(environment):
+    elif home := _paths.home():
         yield Path(home) / ".config/tenure/client.toml"
     if sys.platform == "win32" and environment.get("APPDATA"):
         yield Path(environment["APPDATA"]) / "tenure/client.toml"
