@@ -87,8 +87,7 @@ impl Database {
         let escaped =
             percent_encode(&key[..key.len().min(limits::NAME_BYTES_MAX)], ESCAPED).to_string();
         LockName::new(self.prefixed(&escaped) + ESCAPED_SUFFIX).unwrap_or_else(|_| {
-            let hash: String =
-                Sha256::digest(key).iter().map(|byte| format!("{byte:02x}")).collect();
+            let hash = hex::encode(Sha256::digest(key));
             let beginning = self.prefixed(&escaped[..BYTES_BEFORE_HASH]);
             LockName::new(format!("{beginning}{HASH_SEPARATOR}{hash}"))
                 .expect("it is short and printable")

@@ -88,9 +88,7 @@ pub(crate) fn result_bytes_max(keys: usize) -> usize {
 }
 
 fn hash_of(source: &[u8]) -> ScriptHash {
-    let digest = Sha1::digest(source);
-    std::array::from_fn(|at| {
-        let half = if at % 2 == 0 { digest[at / 2] >> 4 } else { digest[at / 2] & 0xf };
-        b"0123456789abcdef"[usize::from(half)]
-    })
+    let mut hash = [0; 40];
+    hex::encode_to_slice(Sha1::digest(source), &mut hash).expect("SHA-1 has 20 bytes");
+    hash
 }

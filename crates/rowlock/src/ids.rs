@@ -18,8 +18,7 @@ impl EngineId {
         getrandom::fill(&mut bytes).expect("the operating system gives random bytes");
         bytes[6] = bytes[6] & 0x0f | 0x40;
         bytes[8] = bytes[8] & 0x3f | 0x80;
-        let digits: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-        EngineId(uuid(&digits))
+        EngineId(uuid(&hex::encode(bytes)))
     }
 }
 
