@@ -163,8 +163,7 @@ impl Port {
             let Some(enrollments) = &self.enrollments else {
                 return self.channels.run(messages).await;
             };
-            let sentinel =
-                self.sentinel.as_ref().map(|it| it.run(&self.service, enrollments, messages));
+            let sentinel = self.sentinel.as_ref().map(|it| it.run(enrollments, messages));
             tokio::join!(
                 self.channels.run(messages),
                 self.stay_enrolled(enrollments, messages, draining),

@@ -31,7 +31,7 @@ pub(crate) struct Departure<'a> {
 pub(crate) struct Origin<'a> {
     departure: &'a Departure<'a>,
     /// `None` on a single node.
-    pub(crate) enrollment: Option<Enrollment<'a>>,
+    enrollment: Option<Enrollment<'a>>,
     pub(crate) arrival: Moment,
     /// From when it may have been in the socket.
     waiting_since: Moment,

@@ -1,17 +1,15 @@
 //! A node as a Sentinel. The master is the oldest one in the roster, so it changes only when its enrollment or its process has ended.
 
-mod earlier;
 mod probe;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tenure_runtime::system_time;
-use tenure_service::{Messages, Service};
+use tenure_service::Messages;
 use tokio::sync::watch;
-use tokio::time::Instant;
 
 use crate::Sentinel;
 use crate::error::{Error, shown};
@@ -21,8 +19,6 @@ use tenure_roster::{Address, Enrollments, Node};
 
 pub(crate) struct SentinelState {
     settings: Sentinel,
-    /// The Sentinels of earlier versions, with their latest heartbeats.
-    earlier: Mutex<BTreeMap<Address, Instant>>,
     /// The Sentinels that refuse connections.
     refusing: Mutex<Vec<Address>>,
     switches: watch::Sender<Switch>,
@@ -53,8 +49,8 @@ impl Switch {
 
 impl SentinelState {
     pub(crate) fn new(settings: Sentinel) -> Self {
-        let (earlier, refusing, switches) = Default::default();
-        SentinelState { settings, earlier, refusing, switches }
+        let (refusing, switches) = Default::default();
+        SentinelState { settings, refusing, switches }
     }
 
     pub(crate) fn switches(&self) -> watch::Receiver<Switch> {
@@ -103,16 +99,10 @@ impl SentinelState {
     }
 
     /// Never returns.
-    pub(crate) async fn run(
-        &self,
-        service: &Service,
-        enrollments: &Enrollments,
-        messages: &Messages,
-    ) {
+    pub(crate) async fn run(&self, enrollments: &Enrollments, messages: &Messages) {
         tokio::join!(
             self.announce_ended_enrollments(enrollments),
-            self.probe_after_gaps(enrollments, messages),
-            self.join_earlier(service, enrollments, messages)
+            self.probe_after_gaps(enrollments, messages)
         );
     }
 
@@ -159,11 +149,7 @@ impl SentinelState {
     /// The other Sentinels.
     fn others(&self, enrollments: Option<&Enrollments>) -> BTreeSet<Address> {
         let is_other = |address: &Address| Some(address) != self.settings.advertise.as_ref();
-        let earlier = self.earlier.lock().clone().into_keys();
-        self.addresses(enrollments)
-            .chain(earlier)
-            .filter(|it| is_other(it) && self.is_reachable(it))
-            .collect()
+        self.addresses(enrollments).filter(|it| is_other(it) && self.is_reachable(it)).collect()
     }
 
     fn addresses(&self, enrollments: Option<&Enrollments>) -> impl Iterator<Item = Address> {

@@ -39,8 +39,6 @@ pub(crate) struct Transaction {
     absent_latch: Option<LatchId>,
     /// The latch of the release in this run.
     new_latch: Option<LatchId>,
-    /// Nodes without format version 7 ignore a protected `SELECT` in a script, and would grant the same key under another name.
-    pub(crate) is_select_refused: bool,
 }
 
 #[derive(Debug)]

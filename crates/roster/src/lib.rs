@@ -17,7 +17,6 @@
 //! `state` decides, and `upkeep` makes the calls to the `storage`. `docs/design/redis-port.md` has the other rules for
 //! late commands.
 
-mod earlier;
 mod roster;
 mod state;
 mod storage;

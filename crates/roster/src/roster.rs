@@ -19,8 +19,9 @@ pub struct Sentinel {
 pub(crate) struct Roster {
     /// The oldest first.
     pub(crate) nodes: Vec<Node>,
-    /// A readers-writer lock that only [earlier](crate::earlier) nodes take.
-    queue: Vec<Place>,
+    /// Nodes of version 0.7.0 cannot read a roster without this field.
+    #[serde(skip_deserializing)]
+    queue: [(); 0],
 }
 
 /// An enrolled node.
@@ -39,21 +40,6 @@ pub struct Node {
     pub address: Option<Address>,
 }
 
-/// The place of a node in the queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Place {
-    node: u64,
-    number: u64,
-    access: Access,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Access {
-    Shared,
-    Exclusive,
-}
-
 impl Roster {
     /// Adds or updates a node. It keeps its position unless it has a new enrollment, or becomes a Sentinel.
     pub(crate) fn put(&mut self, node: Node) {
@@ -68,27 +54,12 @@ impl Roster {
     }
 
     pub(crate) fn remove(&mut self, is_removed: impl Fn(&Node) -> bool) {
-        for node in self.nodes.extract_if(.., |node| is_removed(node)) {
-            self.queue.retain(|place| place.node != node.id);
-        }
+        self.nodes.retain(|node| !is_removed(node));
     }
 
     /// The node whose session this one checks. The first checks the last.
     pub(crate) fn predecessor(&self, id: u64) -> Option<&Node> {
         let earlier = self.nodes.iter().take_while(|node| node.id != id).last();
         earlier.or(self.nodes.last()).filter(|node| node.id != id)
-    }
-
-    /// The place of the node that expects to execute alone.
-    pub(crate) fn exclusive_place(&self) -> Option<Place> {
-        self.queue.first().copied().filter(|place| place.access == Access::Exclusive)
-    }
-
-    /// A node gives up an exclusive place when there is another. This one is in its own name, so it removes it itself, and
-    /// never waits for it. False: there is another already.
-    pub(crate) fn recall(&mut self, place: Place) -> bool {
-        let is_alone = self.queue == [place];
-        self.queue.extend(is_alone.then_some(Place { access: Access::Shared, ..place }));
-        is_alone
     }
 }

@@ -86,19 +86,12 @@ fn stall_before_the_first_confirmation_of_an_enrollment_is_a_lapse() {
 }
 
 #[test]
-fn place_of_an_earlier_node_is_kept_until_that_node_is_removed() {
-    let text = r#"{"nodes":[{"id":7,"term":2,"session":0,"sentinel":"tenure","address":["a",7479]}],"queue":[{"node":7,"number":4,"access":"exclusive"}]}"#;
-    let mut world = World { roster: serde_json::from_str(text).unwrap(), ..World::new() };
-    assert_eq!(serde_json::to_string(&world.roster).unwrap(), text);
-    world.deadlines.push(world.now + SESSION_TTL);
-    for (nodes, places) in [(2, 1), (1, 0)] {
-        world.keep_alive(0);
-        world.sync(0);
-        let stored = serde_json::to_value(&world.roster).unwrap();
-        assert_eq!(
-            ["nodes", "queue"].map(|it| stored[it].as_array().unwrap().len()),
-            [nodes, places]
-        );
-        world.now = world.now + SESSION_TTL;
+fn stored_roster_is_written_with_an_empty_queue() {
+    let nodes = r#"[{"id":7,"term":2,"session":0,"sentinel":"tenure","address":["a",7479]}]"#;
+    let written = format!(r#"{{"nodes":{nodes},"queue":[]}}"#);
+    for rest in ["", r#","queue":[]"#, r#","queue":[{"node":7,"number":4,"access":"exclusive"}]"#] {
+        let stored = format!(r#"{{"nodes":{nodes}{rest}}}"#);
+        let roster: Roster = serde_json::from_str(&stored).unwrap();
+        assert_eq!(serde_json::to_string(&roster).unwrap(), written);
     }
 }

@@ -17,9 +17,6 @@ from servers import STORAGES, Servers, Storage, Tenure  # noqa: E402
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--all-libraries", action="store_true", help="test all lock libraries, not only four")
-    parser.addoption(
-        "--beside", type=os.path.abspath, metavar="PROGRAM", help="one node is this program of version 0.2"
-    )
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
@@ -35,10 +32,6 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     if not config.getoption("all_libraries"):
         items[:] = [item for item in items if not item.get_closest_marker("all_libraries")]
-    if config.getoption("beside"):
-        items[:] = [item for item in items if any(map(item.get_closest_marker, ["also_beside", "only_beside"]))]
-    else:
-        items[:] = [item for item in items if not item.get_closest_marker("only_beside")]
 
 
 @pytest.hookimpl(tryfirst=True)
@@ -60,10 +53,10 @@ def runner() -> Iterator[asyncio.Runner]:
 
 
 @pytest.fixture
-def servers(runner: asyncio.Runner, tmp_path: Path, pytestconfig: pytest.Config) -> Iterator[Servers]:
+def servers(runner: asyncio.Runner, tmp_path: Path) -> Iterator[Servers]:
     """What a test has started ends with it."""
     cleanup = AsyncExitStack()
-    yield Servers(cleanup, tmp_path, pytestconfig.getoption("beside"))
+    yield Servers(cleanup, tmp_path)
     runner.run(cleanup.aclose())
 
 

@@ -23,11 +23,9 @@ MASTER_NAME = "tenure"
 
 Storage = Literal["log", "sqlite", "postgres"]
 STORAGES: tuple[Storage, ...] = ("log", "sqlite")
-Setup = Literal["log", "log-9", "postgres"]
-"""Three nodes, three nodes with format version 9, or two servers over PostgreSQL."""
-SETUPS: tuple[Setup, ...] = ("log", "log-9", "postgres")
-# That of version 0.2, and the last in which the log has no transactions.
-EARLIER_FORMAT = "--format-version=9"
+Setup = Literal["log", "postgres"]
+"""Three nodes, or two servers over PostgreSQL."""
+SETUPS: tuple[Setup, ...] = ("log", "postgres")
 
 
 @dataclass
@@ -65,10 +63,8 @@ class Tenure:
 class Servers:
     """Starts servers on free ports. All have the password `PASSWORD`."""
 
-    def __init__(self, cleanup: AsyncExitStack, directory: Path, earlier_program: str | None) -> None:
+    def __init__(self, cleanup: AsyncExitStack, directory: Path) -> None:
         self.cleanup, self.directory = cleanup, directory
-        self.earlier_program = earlier_program
-        """If set, it is node 1 of several."""
 
     def redis(self) -> Redis:
         return Redis(self.cleanup, "--requirepass", PASSWORD)
@@ -89,20 +85,7 @@ class Servers:
         return await self._sentinels(2, "postgres", is_relayed)
 
     async def several(self, setup: Setup, is_relayed: bool = False) -> Tenure:
-        """Sentinels that have reached their format version."""
-        if setup == "postgres":
-            return await self.two_servers(is_relayed)
-        tenure = await self._sentinels(3, "log", is_relayed, [EARLIER_FORMAT] if setup == "log-9" else [])
-
-        async def has_risen() -> bool:
-            status = await tenure.cluster.call("GET", "/v1/cluster")
-            return status["format_version"] in [node["format_version_allowed"] for node in status["versions"]]
-
-        await wait_until("the format version has risen", has_risen)
-        return tenure
-
-    def has_transactions(self, setup: Setup | Storage) -> bool:
-        return setup == "log" and not self.earlier_program
+        return await (self.three_nodes(is_relayed) if setup == "log" else self.two_servers(is_relayed))
 
     async def relayed_port(self, tenure: Tenure, node: Node) -> int:
         """A way to the Redis port of a node on which `hold_back` also delays the traffic of clients."""
@@ -113,9 +96,6 @@ class Servers:
         directory = Path(tempfile.mkdtemp(dir=self.directory))
         (directory / "tenure.toml").write_text(config)
         cluster = Cluster(self.cleanup, directory, size)
-        if self.earlier_program and size > 1:
-            cluster.nodes[0].program = self.earlier_program
-            arguments = list(dict.fromkeys([*arguments, EARLIER_FORMAT]))
         ports = {node: reserve_port(self.cleanup) for node in cluster.nodes}
         for node, port in ports.items():
             node.arguments += ["--config=tenure.toml", f"--redis-listen={HOST}:{port}", *arguments]
@@ -126,8 +106,8 @@ class Servers:
         if storage != "log":
             tenure.cluster.share_database(SQLITE if storage == "sqlite" else Postgres(self.cleanup).url)
 
-    async def _sentinels(self, size: int, storage: Storage, is_relayed: bool, arguments: Sequence[str] = ()) -> Tenure:
-        tenure = self.prepare(size, [f"--redis-sentinel={MASTER_NAME}", *arguments])
+    async def _sentinels(self, size: int, storage: Storage, is_relayed: bool) -> Tenure:
+        tenure = self.prepare(size, [f"--redis-sentinel={MASTER_NAME}"])
         if not is_relayed:
             self.choose_storage(tenure, storage)
         elif storage == "postgres":

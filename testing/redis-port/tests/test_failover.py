@@ -11,7 +11,6 @@ from harness.processes import HOST
 from harness.waiting import wait_until
 from resp import (
     CLOSED,
-    LIMITED,
     NOT_EXECUTED,
     OK,
     PONG,
@@ -35,17 +34,6 @@ INTERRUPTIONS_MAX = 3
 async def hold(servers: Servers, port: int, key: str) -> None:
     """For `ann`, and for an hour. Unlike `SET NX`, this can be repeated after an election."""
     assert await repeat_until_answered(servers, port, evaluation(lua.ACQUIRE_OR_REENTER, key, "ann", 3_600_000)) == 1
-
-
-async def wait_until_shortened(servers: Servers, port: int, command: str) -> object:
-    """The format version rises only when the leader has met the restarted node."""
-
-    async def attempt() -> list[object] | None:
-        reply = await repeat_until_answered(servers, port, command)
-        return None if reply == LIMITED else [reply]
-
-    [reply] = await wait_until(f"a node executes {command}", attempt)
-    return reply
 
 
 @pytest.mark.parametrize("storage", ["log"])
@@ -103,17 +91,16 @@ async def test_each_node_sees_a_write_at_once(servers: Servers) -> None:
 async def is_round_completed(clients: list[Client], key: str, value: int) -> bool:
     """False if a command has no result. Each result must be right."""
     first, second, third = clients
-    shortening = evaluation(lua.EXTEND, key, value, 300_000)
     steps: list[tuple[Client, Command, Container[object]]] = [
         (first, f"SET {key} {value} NX EX 600", [OK]),
-        (second, shortening, [1]),
+        (second, evaluation(lua.EXTEND, key, value, 300_000), [1]),
         (first, f"PTTL {key}", range(1, 300_001)),
         (third, evaluation(lua.RELEASE, key, value), [1]),
         (first, f"GET {key}", [None]),
     ]
     for client, command, expected in steps:
         [reply] = await client.pipeline(command)
-        if reply in (CLOSED, NOT_EXECUTED) or (command, reply) == (shortening, LIMITED):
+        if reply in (CLOSED, NOT_EXECUTED):
             print(f"{command}: {reply}")
             return False
         assert reply in expected, command
@@ -136,22 +123,6 @@ async def test_lock_can_be_shortened_after_the_leader_was_killed(servers: Server
     assert reply == 1 or (reply == 0 and time.monotonic() - sent_at >= 0.29)
     assert (await tenure.cluster.acquire("k"))["token"] > token
     assert time.monotonic() - sent_at >= 0.29
-
-
-async def test_lock_is_extended_but_not_shortened_while_a_node_holds_the_format_back(servers: Servers) -> None:
-    tenure = servers.prepare(3)
-    held = tenure.cluster.nodes[-1]
-    held.arguments.append("--format-version=2")
-    await tenure.cluster.start()
-    await hold(servers, tenure.port, "k")
-    assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 3600") == 1
-    assert await repeat_until_answered(servers, tenure.port, "EXPIRE k 600") == LIMITED
-    held.kill()
-    held.arguments.remove("--format-version=2")
-    held.spawn()
-    await wait_until("the node is ready", held.is_ready)
-    assert await wait_until_shortened(servers, tenure.port, "EXPIRE k 600") == 1
-    assert (await tenure.cluster.view("k"))["holders"][0]["expires_in"] <= 600
 
 
 @pytest.mark.parametrize("position", [0, -1], ids=["follower", "leader"])

@@ -44,7 +44,6 @@ async def assert_is_correct(contention: Contention) -> None:
 
 
 @pytest.mark.parametrize("fault", [Node.kill, Node.silence, Node.cut_off], ids=lambda fault: fault.__name__)
-@pytest.mark.also_beside
 async def test_lock_has_one_holder_while_nodes_fail(
     servers: Servers, generator: random.Random, fault: Callable[[Node], None]
 ) -> None:

@@ -29,7 +29,6 @@ WRITE_DELAY = 0.6
 
 @pytest.mark.parametrize("storage", ["log", "postgres"])
 @pytest.mark.turns("storage")
-@pytest.mark.also_beside
 async def test_release_at_a_replaced_master_leaves_a_later_grant_with_the_same_value(
     servers: Servers, storage: Storage
 ) -> None:

@@ -43,7 +43,6 @@ async def test_library_locks_on_tenure(servers: Servers, library: Library, stora
 
 
 @pytest.mark.all_libraries
-@pytest.mark.also_beside
 async def test_library_locks_across_three_nodes(servers: Servers, library: Library) -> None:
     await run_scenarios_on_tenure(servers, library, await servers.three_nodes())
 

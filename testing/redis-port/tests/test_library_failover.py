@@ -20,8 +20,6 @@ from machine_stalls import repeat_after_stall
 from roster import wait_for_master, wait_until_skipped
 from servers import Servers, Tenure
 
-pytestmark = pytest.mark.also_beside
-
 # Seconds. The least that the manual recommends.
 FAILOVER_TTL = 30
 # Seconds for which the Sentinels can name a node by its enrollment from before a crash.

@@ -76,14 +76,13 @@ async def test_model_accepts_redis(servers: Servers, generator: random.Random, c
 
 @pytest.mark.parametrize("setup", SETUPS)
 @pytest.mark.turns("setup")
-@pytest.mark.also_beside
 async def test_history_without_faults_is_linearizable_and_has_no_error(
     servers: Servers, setup: Setup, generator: random.Random, checker: Checker, is_long: bool
 ) -> None:
     tenure = await servers.several(setup)
     await wait_for_master(servers, tenure)
     for number in range(8 if is_long else 1):
-        recording = Recording(direct_routes(tenure), generator, servers.has_transactions(setup))
+        recording = Recording(direct_routes(tenure), generator, has_transactions=setup == "log")
         async with recording.running(f"round{number}"):
             await recording.work(seconds=9)
         await checker.check(recording, GRACE)
@@ -109,7 +108,6 @@ async def hold_back(servers: Servers, tenure: Tenure, node: Node, seconds: float
 
 @pytest.mark.parametrize("setup", SETUPS)
 @pytest.mark.turns("setup")
-@pytest.mark.also_beside
 async def test_history_is_linearizable_while_packets_are_held_back(
     servers: Servers, setup: Setup, generator: random.Random, checker: Checker, is_long: bool
 ) -> None:
@@ -120,7 +118,7 @@ async def test_history_is_linearizable_while_packets_are_held_back(
         master, leader = await wait_for_master(servers, tenure), await tenure.cluster.leader()
         first = master if setup == "postgres" else leader
         node = first if number % 2 else next(node for node in tenure.ports if node is not first)
-        recording = Recording(routes, generator, servers.has_transactions(setup))
+        recording = Recording(routes, generator, has_transactions=setup == "log")
         async with recording.running(f"round{number}"):
             await recording.work(seconds=2)
             dropped_at = await hold_back(servers, tenure, node, delay)
@@ -133,14 +131,13 @@ async def test_history_is_linearizable_while_packets_are_held_back(
 
 # `test_stalls.py` has the single cases on the log.
 @pytest.mark.parametrize("storage", ["sqlite", pytest.param("log", marks=pytest.mark.all_libraries)])
-@pytest.mark.also_beside
 async def test_history_is_linearizable_while_a_node_stalls(
     servers: Servers, storage: Storage, generator: random.Random, checker: Checker, is_long: bool
 ) -> None:
-    tenure = await (servers.several(storage) if storage == "log" else servers.three_nodes(storage=storage))
+    tenure = await servers.three_nodes(storage=storage)
     for number, stall in enumerate(sorted((ALL_STALLS if is_long else FEW_STALLS) * 3)):
         node = tenure.cluster.nodes[number % 3]
-        recording = Recording(direct_routes(tenure), generator, servers.has_transactions(storage))
+        recording = Recording(direct_routes(tenure), generator, has_transactions=storage == "log")
         async with recording.running(f"round{number}"):
             await recording.work(seconds=1)
             node.silence()

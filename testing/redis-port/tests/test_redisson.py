@@ -31,7 +31,6 @@ async def test_watchdog_renews_a_large_batch(servers: Servers, storage: Storage)
 
 @pytest.mark.parametrize("storage", [pytest.param("log", marks=pytest.mark.all_libraries), "postgres"])
 @pytest.mark.parametrize("has_successor", [pytest.param(False, marks=pytest.mark.all_libraries), True])
-@pytest.mark.also_beside
 async def test_unlock_without_a_reply_succeeds_at_the_next_master(
     servers: Servers, storage: Storage, has_successor: bool
 ) -> None:

@@ -50,12 +50,6 @@ async def test_each_slot_of_a_limiter_gets_one_holder(servers: Servers, tenure: 
     assert sorted(slot or 0 for slot in slots) == [0, 0, *range(1, 31)]
 
 
-async def test_select_is_rejected_while_a_node_can_ignore_it(servers: Servers) -> None:
-    client = await connect(servers, (await servers.tenure(arguments=["--format-version=6"])).port)
-    scripts = [f"redis.pcall('select', {database}) {lua.ACQUIRE}" for database in [1, 0]]
-    assert [await client.run(script, "k", "ann", 600_000) for script in scripts] == [LIMITED, 1]
-
-
 async def test_repeated_unlock_counts_down_once(client: Client) -> None:
     leave_once = f"""
         if redis.call('get', KEYS[2]) then return 'repeated' end

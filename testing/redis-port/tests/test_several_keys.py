@@ -28,7 +28,6 @@ INTERRUPTIONS_MAX = 3
 
 
 @pytest.mark.parametrize("setup", SETUPS)
-@pytest.mark.also_beside
 async def test_one_of_two_rivals_wins_and_the_other_leaves_nothing(
     servers: Servers, setup: Setup, generator: random.Random
 ) -> None:
@@ -80,7 +79,7 @@ async def test_batch_is_extended_while_its_locks_are_reentered_at_another_node(s
 
 
 async def test_kill_of_all_nodes_leaves_no_part_of_an_acquire(servers: Servers) -> None:
-    tenure, keys = await servers.several("log"), [f"k{number}" for number in range(3000)]
+    tenure, keys = await servers.three_nodes(), [f"k{number}" for number in range(3000)]
     await wait_for_master(servers, tenure)
     client = await connect(servers, tenure.port)
     acquire = asyncio.create_task(client.run(lua.ACQUIRE, " ".join(keys), "ann", TTL_MILLISECONDS))

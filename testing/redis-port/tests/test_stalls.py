@@ -82,7 +82,7 @@ class Protocol:
 CHUNKS = b"2\r\n{}\r\n0\r\n\r\n"
 PROTOCOLS = {
     "http1": Protocol(lambda _: get("/healthz"), acquire),
-    "hyper": Protocol(lambda _: get("/healthz"), lambda name: chunked_head(name) + CHUNKS),
+    "chunked": Protocol(lambda _: get("/healthz"), lambda name: chunked_head(name) + CHUNKS),
     "late-body": Protocol(lambda name: chunked_head(name, "expect: 100-continue\r\n"), lambda _: CHUNKS),
     "doubledutch": Protocol(lambda _: get("/healthz"), lambda name: get(f"/getlock?lockname={name}&auth={PASSWORD}")),
     "http2": Protocol(
@@ -129,7 +129,7 @@ async def assert_only_staying_clients_hold(client: Client, names: list[str]) -> 
 
 def send_on_new_connections(servers: Servers, tenure: Tenure) -> list[str]:
     names = []
-    for action, kind in product(["closes", "stays"], ["http1", "hyper", "http2", "redis"]):
+    for action, kind in product(["closes", "stays"], ["http1", "chunked", "http2", "redis"]):
         name, protocol = f"{kind}-{action}", PROTOCOLS[kind]
         opening = protocol.opening(name) if kind in {"http2", "redis"} else b""
         port = tenure.port if kind == "redis" else tenure.node.port

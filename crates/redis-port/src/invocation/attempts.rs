@@ -39,8 +39,6 @@ const EXTENSION_CONFLICTS_MAX: usize = 8;
 const CONFLICTS_MAX: usize = 1_000;
 /// Before an invocation that was not executed is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Right after an election, a node may not know yet which commands the new leader has.
-const UNSUPPORTED_RETRIES_MAX: usize = 3;
 
 pub(super) struct Attempts<'a> {
     runner: Runner<'a>,
@@ -76,13 +74,11 @@ impl<'a> Attempts<'a> {
     }
 
     pub(super) async fn run(&mut self) -> Result<Reply, Error> {
-        let mut retries = 0;
         let error = loop {
             match self.attempt().await {
                 Ok(Some(reply)) => return Ok(reply),
                 Ok(None) => {}
-                Err(Failure::Service(error)) if self.can_retry(error.code, retries) => {
-                    retries += 1;
+                Err(Failure::Service(error)) if self.can_retry(error.code) => {
                     sleep(RETRY_DELAY).await;
                 }
                 Err(Failure::Service(error)) => break error.into(),
@@ -94,13 +90,9 @@ impl<'a> Attempts<'a> {
     }
 
     /// What was not executed is repeated, unless the client is better served by another node.
-    fn can_retry(&self, code: Code, retries: usize) -> bool {
-        let is_temporary = match code {
-            Code::NotSupported => retries < UNSUPPORTED_RETRIES_MAX,
-            code => code == Code::Unavailable,
-        };
+    fn can_retry(&self, code: Code) -> bool {
         let age = system_time().since(self.origin.arrival);
-        is_temporary && self.port.check_ready().is_ok() && age < OUTAGE_WAIT_MAX
+        code == Code::Unavailable && self.port.check_ready().is_ok() && age < OUTAGE_WAIT_MAX
     }
 
     /// `None`: the invocation needs another attempt.
@@ -161,7 +153,7 @@ impl<'a> Attempts<'a> {
         let has_transactions = service.backend().has_transactions();
         loop {
             let (stored, freshness) = self.read_entries().await?;
-            let decision = self.runner.decide(stored, service.format_version()).await;
+            let decision = self.runner.decide(stored).await;
             let needed = decision.needed_freshness(has_transactions);
             self.wanted = freshness.max(needed);
             // A refusal does not show whether the client may change the key, and is older than the other keys.

@@ -111,8 +111,8 @@ impl Commit<'_> {
             Action::Renew { ttl } => service.renew_by_name(identity, grant(), ttl).await?,
             Action::RenewIf { ttl, if_expires_at } => {
                 match service.shorten_by_name(identity, grant(), ttl, if_expires_at).await {
-                    // A holder must be able to extend, even where the condition is not available.
-                    Err(error) if matches!(error.code, Code::NotSupported | Code::BadRequest) => {
+                    // A holder must be able to extend, even a part of a grant of several locks, which cannot have the condition.
+                    Err(error) if error.code == Code::BadRequest => {
                         service.renew_by_name(identity, grant(), ttl).await?
                     }
                     is_done => is_done?,

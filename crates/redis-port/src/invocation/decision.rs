@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime};
 
-use tenure_core::{FormatVersion, LockName};
+use tenure_core::LockName;
 use tenure_service::{Freshness, NewTtl, Service};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
@@ -54,14 +54,9 @@ impl<'a> Runner<'a> {
         }
     }
 
-    pub(super) async fn decide(
-        &self,
-        stored: Vec<Option<Entry>>,
-        format: FormatVersion,
-    ) -> Decision {
+    pub(super) async fn decide(&self, stored: Vec<Option<Entry>>) -> Decision {
         let mut copy = Transaction::new(self.invocation.database, self.now, &self.names, stored);
         copy.stored_latch = self.stored_latch;
-        copy.is_select_refused = format < FormatVersion::AMEND;
         let reply = self.pacing.run(|| self.execute(&mut copy)).await;
         let result = reply.and_then(|reply| Ok((reply, copy.changes()?)));
         Decision { copy, result }

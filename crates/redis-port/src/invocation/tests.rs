@@ -1,12 +1,14 @@
-//! Two nodes over one log. A client of the second acts between the read and the commit of an invocation at the first.
+//! Two nodes over one backend. A client of the second acts between the read and the commit of an invocation at the first.
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
-use tenure_core::{FormatVersion, KeyName, Role};
-use tenure_log::{Log, Options};
+use tenure_core::{KeyName, Role};
+use tenure_database::Scope;
+use tenure_log::Log;
 use tenure_roster::Enrollments;
 use tenure_runtime::SystemRuntime;
 use tenure_service::{Backend, Service};
+use tenure_store::Memory;
 
 use super::attempts::Failure;
 use super::*;
@@ -15,9 +17,7 @@ use crate::commands::Commands;
 use crate::origin::Departure;
 use crate::session::Step;
 
-/// As over a database.
-const KEY_BY_KEY: FormatVersion = FormatVersion::REDIS_HOLDERS;
-const BOTH_WAYS: [FormatVersion; 2] = [KEY_BY_KEY, FormatVersion::TRANSACTIONS];
+const STORAGES: [Storage; 2] = [Storage::Database, Storage::Log];
 const FIRST_ALONE: &str =
     "EVAL|return redis.call('exists', KEYS[2]) == 0 and redis.call('setnx', KEYS[1], 'v')|2";
 
@@ -51,6 +51,31 @@ impl Socket for AfterStall {
     }
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Storage {
+    /// It has no transactions, so several keys are written one by one.
+    Database,
+    Log,
+}
+
+impl Storage {
+    async fn open(self) -> Arc<dyn Backend> {
+        match self {
+            Storage::Database => {
+                let options = tenure_database::Options {
+                    store: Arc::new(Memory::new()),
+                    format_version: None,
+                    scope: Scope::All,
+                    runtime: Arc::new(SystemRuntime::current()),
+                    observer: None,
+                };
+                Arc::new(tenure_database::Database::open(options).await.unwrap())
+            }
+            Storage::Log => Arc::new(Log::open(tenure_log::Options::memory()).await.unwrap()),
+        }
+    }
+}
+
 struct Fixture {
     ports: [Arc<Port>; 2],
     commands: Commands,
@@ -59,16 +84,15 @@ struct Fixture {
 
 impl Fixture {
     async fn after(commands: &[&str]) -> Self {
-        Fixture::new(FormatVersion::LATEST, commands).await
+        Fixture::new(Storage::Log, commands).await
     }
 
-    async fn new(format: FormatVersion, commands: &[&str]) -> Self {
-        let options = Options { format_version: Some(format), ..Options::memory() };
-        let log = Arc::new(Log::open(options).await.unwrap());
-        let messages = log.open_messages();
+    async fn new(storage: Storage, commands: &[&str]) -> Self {
+        let backend = storage.open().await;
+        let messages = backend.open_messages();
         let ports = [(); 2].map(|()| {
             let (service, runtime) =
-                (Service::in_process(log.clone()), Arc::new(SystemRuntime::current()));
+                (Service::in_process(backend.clone()), Arc::new(SystemRuntime::current()));
             let enrollments = Some(Enrollments::new(service.clone(), runtime, None));
             let port = Arc::new(Port { enrollments, ..Port::new(service, None) });
             let (running, messages) = (port.clone(), messages.clone());
@@ -176,13 +200,17 @@ async fn exactly_one_of_two_rivals_wins() {
         ["MSETNX c# v d# v", "MSETNX d# w c# w"].map(String::from),
         ["MSETNX e# v g# v h# v", "MSETNX f# w g# w h# w"].map(String::from),
     ];
-    for format in BOTH_WAYS {
-        let fixture = Fixture::new(format, &[]).await;
+    for storage in STORAGES {
+        let fixture = Fixture::new(storage, &[]).await;
         let pairs = (0..50).flat_map(|n| {
             rivals.as_flattened().iter().map(move |it| it.replace('#', &n.to_string()))
         });
         for pair in fixture.run_together(pairs.collect()).await.chunks(2) {
-            assert_eq!(pair.iter().filter(|it| **it == Reply::Integer(1)).count(), 1, "{format}");
+            assert_eq!(
+                pair.iter().filter(|it| **it == Reply::Integer(1)).count(),
+                1,
+                "{storage:?}"
+            );
         }
     }
 }
@@ -242,20 +270,21 @@ async fn exec_fails_if_a_watched_key_changes_before_the_commit() {
 #[tokio::test]
 async fn acquire_leaves_nothing_behind_if_a_key_is_taken_meanwhile() {
     let alone = format!("{FIRST_ALONE}|a|b");
-    for format in BOTH_WAYS {
+    for storage in STORAGES {
         for (command, reply) in [("MSETNX a 1 b 2 c 3", Reply::Integer(0)), (&alone, Reply::Nil)] {
-            let mut fixture = Fixture::new(format, &[]).await;
+            let mut fixture = Fixture::new(storage, &[]).await;
             assert_eq!(fixture.race(command, &["SETNX b w"]).await, Ok(reply));
             assert_eq!(fixture.run("KEYS *").await, Reply::Array(vec![Reply::text("b")]));
             let first = fixture.ports[0].service.backend().lock(&LockName::new("a").unwrap()).await;
-            assert_eq!(first.unwrap().history.len(), usize::from(format == KEY_BY_KEY));
+            assert_eq!(first.unwrap().history.len(), usize::from(storage == Storage::Database));
         }
     }
 }
 
 #[tokio::test]
 async fn acquire_is_not_undone_if_its_client_has_extended_it_at_another_node() {
-    let Fixture { ports: [port, other], mut commands, .. } = Fixture::new(KEY_BY_KEY, &[]).await;
+    let Fixture { ports: [port, other], mut commands, .. } =
+        Fixture::new(Storage::Database, &[]).await;
     let script = "EVAL|return redis.call('exists', 'b') == 0 and redis.call('set', 'a', 'v', 'nx', 'ex', 900)|2|a|b";
     let at_other = async |command| run(&other, &mut Commands::default(), command).await;
     let Step::Invocation(invocation) = begin(&port, &mut commands, script) else {
@@ -280,8 +309,8 @@ async fn busy_locks_do_not_starve_a_batch_of_renewals() {
         ["HSETNX busy ann 1", "EXPIRE busy 900", "SET calm v NX EX 900", "SET gone v NX EX 900"];
     let rival =
         "EVAL|redis.call('del', 'gone') return redis.call('hincrby', 'busy', 'ann', 1)|2|busy|gone";
-    for format in BOTH_WAYS {
-        let mut fixture = Fixture::new(format, &held).await;
+    for storage in STORAGES {
+        let mut fixture = Fixture::new(storage, &held).await;
         let reply = fixture.race(&format!("EVAL|{script}|3|busy|calm|gone"), &[rival; 50]).await;
         assert_eq!(reply, Ok(Reply::Integer(2)));
         assert_eq!(fixture.run("HGET busy ann").await, Reply::text("10"), "nine attempts");
@@ -293,7 +322,7 @@ async fn busy_locks_do_not_starve_a_batch_of_renewals() {
 
 #[tokio::test]
 async fn grant_that_is_lost_meanwhile_does_not_fail_the_others() {
-    let mut fixture = Fixture::new(KEY_BY_KEY, &["MSETNX a v b v c v"]).await;
+    let mut fixture = Fixture::new(Storage::Database, &["MSETNX a v b v c v"]).await;
     assert_eq!(fixture.race("DEL a b c", &["DEL b", "SETNX a w"]).await, Ok(Reply::Integer(2)));
     assert_eq!(fixture.run("KEYS *").await, Reply::Array(vec![Reply::text("a")]));
 }
@@ -302,10 +331,10 @@ async fn grant_that_is_lost_meanwhile_does_not_fail_the_others() {
 async fn script_is_executed_in_part_only_without_transactions_and_then_gets_no_reply() {
     let both =
         "EVAL|return redis.call('exists', 'a', 'b') == 2 and redis.call('del', 'a', 'b')|2|a|b";
-    for (format, (reply, left)) in
-        BOTH_WAYS.into_iter().zip([(Err(Error::Unknown), 0), (Ok(Reply::Nil), 1)])
+    for (storage, (reply, left)) in
+        STORAGES.into_iter().zip([(Err(Error::Unknown), 0), (Ok(Reply::Nil), 1)])
     {
-        let mut fixture = Fixture::new(format, &["MSETNX a v b v"]).await;
+        let mut fixture = Fixture::new(storage, &["MSETNX a v b v"]).await;
         assert_eq!(fixture.race(both, &["DEL b"]).await, reply);
         assert_eq!(fixture.run("EXISTS a").await, Reply::Integer(left));
     }

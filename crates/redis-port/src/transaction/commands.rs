@@ -22,7 +22,10 @@ impl Transaction {
             Err(error) => error,
         };
         match (UpperCase::of(name).bytes(), arguments) {
-            (b"SELECT", [number]) => self.select(Database::new(integer(number)?)?),
+            (b"SELECT", [number]) => {
+                self.database = Database::new(integer(number)?)?;
+                Ok(Reply::OK)
+            }
             (b"TIME", []) => {
                 let parts = [self.now.as_secs(), self.now.subsec_micros().into()];
                 Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).into()))
@@ -68,16 +71,6 @@ impl Transaction {
             Verb::ReadHash(read) => self.read_hash(read, key, rest),
             Verb::WriteHash(write) => self.write_hash(write, key, rest),
         }
-    }
-
-    fn select(&mut self, database: Database) -> Result<Reply, Error> {
-        if self.is_select_refused && database != self.database {
-            return Err(Error::script(
-                "SELECT needs format version 7 of the stored data; upgrade all servers, and raise their --format-version",
-            ));
-        }
-        self.database = database;
-        Ok(Reply::OK)
     }
 
     /// The message is sent after the commit, so its receivers are not known.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tenure_api::Code;
-use tenure_core::{FormatVersion, LockName, Time};
+use tenure_core::{LockName, Time};
 use tenure_runtime::{Runtime, SystemRuntime};
 use tenure_service::Freshness;
 
@@ -27,9 +27,7 @@ impl Attempts<'_> {
     ) -> Result<bool, Failure> {
         if changes.iter().all(|it| it.action.is_extension()) {
             self.progress.skip_unchanged(copy);
-            // Before that version, a key keeps its token when it gets another holder.
-            let has_tokens = self.commit.service.format_version() >= FormatVersion::REDIS_HOLDERS;
-            let tokens = (is_starving && has_tokens).then_some(copy);
+            let tokens = is_starving.then_some(copy);
             return self.send_all(Commit { tokens, ..self.commit }, copy, &changes).await;
         }
         if self.wanted == Freshness::Local
@@ -83,9 +81,6 @@ impl Attempts<'_> {
     /// Of two rivals that each write and then read, at least one sees the other's write.
     async fn are_others_unchanged(&mut self, copy: &Transaction) -> Result<bool, Failure> {
         let (names, expected) = copy.unchanged_keys();
-        if let Some(enrollment) = self.origin.enrollment.filter(|_| !names.is_empty()) {
-            enrollment.wait_for_earlier_nodes().await.map_err(Error::from)?;
-        }
         let (locks, _) = read_all(self.commit.service, &names, Freshness::Current).await?;
         Ok(expected.iter().zip(&locks).all(|(expected, lock)| expected.is_met_by(lock)))
     }
@@ -107,10 +102,6 @@ impl Attempts<'_> {
         self.commit.send_all(&releases).await.into_iter().try_for_each(|it| it.map(drop))?;
         // The refusal is forgotten, too: the rival may be undoing its own acquires.
         self.progress = Progress::default();
-        if let Some(enrollment) = self.origin.enrollment {
-            // Such a rival does not try again, so its undo must be over. After an error, both may lose.
-            let _ = enrollment.wait_for_earlier_nodes().await;
-        }
         let runtime = SystemRuntime::current();
         let longest = runtime.now().since(self.origin.arrival).min(PAUSE_MAX);
         runtime.sleep(longest.mul_f64(runtime.random() as f64 / u64::MAX as f64)).await;
