@@ -31,11 +31,6 @@ pub const SCRIPT: &str = include_str!("redis/guard.lua");
 
 static GUARD: LazyLock<Script> = LazyLock::new(|| Script::new(SCRIPT));
 
-/// An earlier version of the script. Existing programs call it by its hash, and a restarted server has
-/// forgotten it, so [`load`] loads both.
-static PREVIOUS_SCRIPT: LazyLock<Script> =
-    LazyLock::new(|| Script::new(include_str!("redis/earlier.lua")));
-
 /// Loads the script into the server and returns its hash, by which any client can call it. A restarted server
 /// has forgotten the script; most client libraries then load it again by themselves.
 pub fn load(url: &str) -> BoxFuture<'_, Result<String, NotInstalled>> {
@@ -44,7 +39,6 @@ pub fn load(url: &str) -> BoxFuture<'_, Result<String, NotInstalled>> {
         let loaded = async {
             for client in clients {
                 let mut connection = client.get_multiplexed_async_connection().await?;
-                PREVIOUS_SCRIPT.load_async(&mut connection).await?;
                 GUARD.load_async(&mut connection).await?;
             }
             Ok(GUARD.get_hash().to_owned())
