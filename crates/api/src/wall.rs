@@ -5,7 +5,8 @@ use std::str::FromStr;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::SignedDuration;
-use jiff::civil::{Date, DateTime, Time, datetime};
+use jiff::civil::{DateTime, datetime};
+use jiff::fmt::temporal::Pieces;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use tenure_core::WallTime;
 use utoipa::ToSchema;
@@ -76,40 +77,11 @@ pub fn today() -> WallTime {
     WallTime::of(SystemTime::now())
 }
 
-/// The time since 1970. Checks the syntax itself, because jiff also accepts other forms of ISO 8601, and rejects long
-/// fractions and the last day of 9999.
+/// The time since 1970. A `jiff::Timestamp` cannot hold the last day of 9999, which [`Timestamp`] writes for all later dates.
 fn parse_rfc_3339(text: &str) -> Option<SignedDuration> {
-    let (date, rest) = take::<Date>(text, "0000-00-00")?;
-    let (time, rest) = take::<Time>(rest.strip_prefix(['T', 't', ' '])?, "00:00")?;
-    // 60 is a leap second.
-    let (second, rest) = take::<i64>(rest.strip_prefix(':')?, "00").filter(|it| it.0 <= 60)?;
-    let (millis, rest) = rest.strip_prefix('.').map_or(Some((0, rest)), take_millis)?;
-    let local = date.to_datetime(time).duration_since(EPOCH);
-    Some(local + SignedDuration::from_millis(second * 1000 + millis) - parse_offset(rest)?)
-}
-
-fn parse_offset(text: &str) -> Option<SignedDuration> {
-    if text.eq_ignore_ascii_case("Z") {
-        return Some(SignedDuration::ZERO);
-    }
-    let (offset, rest) = take::<Time>(text.strip_prefix(['+', '-', '\u{2212}'])?, "00:00")?;
-    let offset = offset.duration_since(Time::MIN);
-    rest.is_empty().then(|| if text.starts_with('+') { offset } else { -offset })
-}
-
-/// Parses the beginning of a text, and returns the rest. In `shape`, `0` stands for any digit.
-fn take<'a, T: FromStr>(text: &'a str, shape: &str) -> Option<(T, &'a str)> {
-    let (head, rest) = text.split_at_checked(shape.len())?;
-    let found = head.bytes().map(|byte| if byte.is_ascii_digit() { b'0' } else { byte });
-    found.eq(shape.bytes()).then_some((head.parse().ok()?, rest))
-}
-
-/// Parses the digits of a fraction, and returns the rest.
-fn take_millis(text: &str) -> Option<(i64, &str)> {
-    let (digits, rest) = text.split_at(text.bytes().take_while(u8::is_ascii_digit).count());
-    let millis =
-        digits.bytes().zip([100, 10, 1]).map(|(digit, unit)| i64::from(digit - b'0') * unit);
-    (!digits.is_empty()).then(|| (millis.sum(), rest))
+    let pieces = Pieces::parse(text).ok()?;
+    let local = pieces.date().to_datetime(pieces.time()?).duration_since(EPOCH);
+    Some(local - SignedDuration::from_secs(pieces.to_numeric_offset()?.seconds().into()))
 }
 
 #[cfg(test)]
@@ -142,11 +114,12 @@ mod tests {
     }
 
     #[test]
-    fn all_of_rfc_3339_is_read() {
+    fn rare_forms_are_read() {
         let cases = [
             ("1970-01-01t00:00:01.5Z", 1_500),
-            ("1970-01-01T00:00:01.2349999999999Z", 1_234),
-            ("1970-01-01T00:00:60Z", 60_000),
+            ("1970-01-01T00:00:01.234999999Z", 1_234),
+            ("1970-01-01T00:00:60Z", 59_000),
+            ("1970-01-01T01:01+0100", 60_000),
             ("1969-12-31T23:00:00-01:30", 1_800_000),
             ("1969-12-31T23:59:59Z", 0),
             ("9999-12-31T23:59:59.999Z", 253_402_300_799_999),
@@ -157,18 +130,14 @@ mod tests {
     }
 
     #[test]
-    fn other_forms_are_rejected() {
+    fn invalid_times_and_those_without_an_offset_are_rejected() {
         let texts = [
-            "2026-12-26T03:12Z",
+            "2026-12-26",
             "2026-12-26T03:12:00",
-            "20261226T031200Z",
+            "2026-12-26 03:12:00",
             "2026-02-30T03:12:00Z",
             "2026-12-26T03:12:61Z",
             "2026-12-26T03:12:00.Z",
-            "2026-12-26T03:12:00,5Z",
-            "2026-12-26T03:12:00+0100",
-            "2026-12-26T03:12:00+24:00",
-            "2026-12-26T03:12:00+01:00[Europe/Berlin]",
             "2026-12-2ä03:12:00Z",
         ];
         for text in texts {
