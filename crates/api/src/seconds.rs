@@ -120,6 +120,22 @@ impl FromStr for Seconds {
     }
 }
 
+/// A duration for people, in at most two units: `350ms`, `12.4s`, `2m10s`, `3h05m`, `2d4h`.
+pub fn brief(span: Duration) -> String {
+    let seconds = span.as_secs();
+    match seconds {
+        0 if span.is_zero() => "0s".to_owned(),
+        0 => format!("{}ms", span.as_millis().max(1)),
+        1..60 => {
+            let tenths = span.subsec_millis() / 100;
+            if tenths == 0 { format!("{seconds}s") } else { format!("{seconds}.{tenths}s") }
+        }
+        60..3_600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
+        3_600..86_400 => format!("{}h{:02}m", seconds / 3_600, seconds % 3_600 / 60),
+        _ => format!("{}d{}h", seconds / 86_400, seconds % 86_400 / 3_600),
+    }
+}
+
 /// A decimal number of a unit.
 fn part(number: &str, seconds_in_unit: f64) -> Result<Duration, NotSeconds> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -283,6 +299,21 @@ mod tests {
         ];
         for json in cases {
             assert_eq!(read(json), None, "{json}");
+        }
+    }
+
+    #[test]
+    fn a_brief_duration_has_two_units_at_most() {
+        let cases = [
+            (0, "0s"),
+            (350, "350ms"),
+            (12_400, "12.4s"),
+            (130_000, "2m10s"),
+            (185 * 60_000, "3h05m"),
+            (52 * 3_600_000, "2d4h"),
+        ];
+        for (millis, text) in cases {
+            assert_eq!(brief(Duration::from_millis(millis)), text);
         }
     }
 

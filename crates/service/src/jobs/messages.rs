@@ -1,25 +1,23 @@
 //! What a start is told in words.
 
-use std::time::Duration;
-
-use tenure_api::Seconds;
+use tenure_api::{Seconds, brief};
 use tenure_core::job::{Run, RunResult, Schedule, SkipReason, Skipped, Warning};
 use tenure_core::{LockName, Note, RunEnd};
 
 pub(super) fn skip_text(name: &LockName, skipped: &Skipped) -> String {
     let holder = skipped.holders.first().map(|holder| {
         let who = holder.note.as_ref().map_or(holder.owner.as_str(), Note::as_str);
-        format!("{who}, for {}", duration_text(holder.held_for))
+        format!("{who}, for {}", brief(holder.held_for))
     });
     match (skipped.reason, holder) {
         (SkipReason::Done, _) if skipped.ran_ago.is_none() => {
-            format!("{name} is due in {}", duration_text(skipped.due_in))
+            format!("{name} is due in {}", brief(skipped.due_in))
         }
         (SkipReason::Done, _) => {
-            let ago = duration_text(skipped.ran_ago.unwrap_or_default());
+            let ago = brief(skipped.ran_ago.unwrap_or_default());
             let failure = skipped.failure.as_ref().map(|run| format!(" and {}", failure_text(run)));
             let failure = failure.unwrap_or_default();
-            format!("{name} ran {ago} ago{failure}, due again in {}", duration_text(skipped.due_in))
+            format!("{name} ran {ago} ago{failure}, due again in {}", brief(skipped.due_in))
         }
         (SkipReason::Running, Some(holder)) => format!("{name} is already running: {holder}"),
         (SkipReason::Held, Some(holder)) => {
@@ -99,15 +97,5 @@ fn schedule_text(schedule: &Schedule) -> String {
     match schedule {
         Schedule::Every(every) => format!("every {} s", Seconds(*every)),
         Schedule::Calendar { expression, time_zone } => format!("'{expression}' ({time_zone})"),
-    }
-}
-
-fn duration_text(span: Duration) -> String {
-    match span.as_secs() {
-        0 => format!("{}ms", span.as_millis()),
-        seconds @ 1..60 => format!("{seconds}s"),
-        seconds @ 60..3600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        seconds @ 3600..86_400 => format!("{}h{:02}m", seconds / 3600, seconds / 60 % 60),
-        seconds => format!("{}d{:02}h", seconds / 86_400, seconds / 3600 % 24),
     }
 }
