@@ -18,9 +18,8 @@ use tenure_core::{BadText, MessageData, RowValue, limits};
 use tokio::time::timeout;
 
 use crate::error::{self, Error};
-use crate::files::without_byte_order_mark;
 
-pub(crate) use flat::decoded;
+pub(crate) use flat::{decoded, form_decoded};
 
 /// Longest request body in bytes.
 pub(crate) const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
@@ -94,7 +93,7 @@ pub(crate) fn query<T: DeserializeOwned>(query: Option<&str>) -> Result<T, Error
 pub(crate) fn no_query(query: Option<&str>) -> Result<(), Error> {
     let Some(query) = query.filter(|query| !query.is_empty()) else { return Ok(()) };
     let name = query.split(['=', '&']).next().unwrap_or_default();
-    let name = decoded(name, false).unwrap_or_else(|_| name.to_owned());
+    let name = decoded(name).unwrap_or_else(|_| name.to_owned());
     Err(Error::field(&name, BadReason::Unknown, format!("this route has no parameter `{name}`")))
 }
 
@@ -152,6 +151,11 @@ async fn collect(headers: &HeaderMap, body: Body) -> Result<Bytes, Error> {
             Err(Error::field(BODY, BadReason::Missing, detail))
         }
     }
+}
+
+/// The bytes after the byte order mark, which some editors and shells write before UTF-8.
+pub(crate) fn without_byte_order_mark(bytes: &[u8]) -> &[u8] {
+    bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes)
 }
 
 /// All bytes of a body; of the usual one-frame body without a copy.

@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
 
+use encoding_rs::UTF_8;
+
 /// Bytes that are read of a file; the rest is ignored.
 const BYTES_MAX: u64 = 4 * 1024 * 1024;
-/// The byte order mark, which some editors write before UTF-8.
-const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
 /// Whether a file certainly does not exist. One that cannot be accessed may exist, and reading it returns the reason.
 pub(crate) fn is_absent(path: &Path) -> bool {
@@ -17,26 +17,23 @@ pub(crate) fn is_absent(path: &Path) -> bool {
     })
 }
 
-/// Reads a file, without a byte order mark.
-pub(crate) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
+/// Reads a text file: UTF-8, or UTF-16 with a byte order mark.
+pub(crate) fn read_text(path: &Path) -> io::Result<String> {
+    match UTF_8.decode(&read_bytes(path)?) {
+        (text, _, false) => Ok(text.into_owned()),
+        _ => Err(io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8: save it as UTF-8")),
+    }
+}
+
+/// As [`read_text`], but the comments around the blocks of PEM may have any encoding.
+pub(crate) fn read_pem(path: &Path) -> io::Result<String> {
+    Ok(UTF_8.decode(&read_bytes(path)?).0.into_owned())
+}
+
+fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(BYTES_MAX).read_to_end(&mut bytes)?;
-    if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
-        return Err(io::Error::new(io::ErrorKind::InvalidData, "it is UTF-16: save it as UTF-8"));
-    }
-    Ok(without_byte_order_mark(&bytes).to_vec())
-}
-
-/// Reads a text file, without a byte order mark.
-pub(crate) fn read_text(path: &Path) -> io::Result<String> {
-    let not_utf8 =
-        |_| io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8: save it as UTF-8");
-    String::from_utf8(read_bytes(path)?).map_err(not_utf8)
-}
-
-/// The bytes after the byte order mark, if there is one.
-pub(crate) fn without_byte_order_mark(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix(BYTE_ORDER_MARK).unwrap_or(bytes)
+    Ok(bytes)
 }
 
 #[cfg(test)]
@@ -61,12 +58,21 @@ mod tests {
     }
 
     #[test]
-    fn a_byte_order_mark_is_skipped_and_utf_16_is_rejected() {
+    fn a_byte_order_mark_gives_the_encoding() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("file");
-        fs::write(&path, "\u{feff}name = 1").unwrap();
-        assert_eq!(read_text(&path).unwrap(), "name = 1");
-        fs::write(&path, b"\xff\xfen\0").unwrap();
-        assert!(read_text(&path).unwrap_err().to_string().contains("UTF-16"));
+        for bytes in ["\u{feff}ä".as_bytes(), b"\xff\xfe\xe4\0", b"\xfe\xff\0\xe4"] {
+            fs::write(&path, bytes).unwrap();
+            assert_eq!([read_text(&path).unwrap(), read_pem(&path).unwrap()], ["ä", "ä"]);
+        }
+    }
+
+    #[test]
+    fn only_pem_may_have_invalid_text() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("file");
+        fs::write(&path, b"M\xfcller\n-----").unwrap();
+        assert!(read_text(&path).unwrap_err().to_string().contains("save it as UTF-8"));
+        assert!(read_pem(&path).unwrap().ends_with("\n-----"));
     }
 }

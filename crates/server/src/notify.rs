@@ -1,4 +1,5 @@
-//! Reports the state of the service to systemd (`sd_notify(3)`) by a datagram, without systemd's library.
+//! Reports the state of the service to systemd (`sd_notify(3)`) by a datagram, without systemd's library. The crate
+//! `sd-notify` cannot send to an abstract socket, which `NOTIFY_SOCKET` may name.
 
 use std::convert::Infallible;
 use std::ffi::OsString;

@@ -19,7 +19,7 @@ use tokio_rustls::TlsAcceptor;
 use x509_parser::prelude::{ASN1Time, FromDer, GeneralName, X509Certificate, X509Version};
 
 use crate::config::{Config, TlsFiles};
-use crate::files::read_bytes;
+use crate::files::read_pem;
 
 /// The shortest time between two warnings about refused certificates. Anyone who can connect can cause one.
 const REFUSAL_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -256,13 +256,12 @@ fn in_words(error: &pem::Error) -> String {
 }
 
 fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
-    let bytes =
-        read_bytes(path).map_err(|error| TlsError::Unreadable { path: shown_file(path), error })?;
-    let text = String::from_utf8_lossy(&bytes);
+    let text =
+        read_pem(path).map_err(|error| TlsError::Unreadable { path: shown_file(path), error })?;
     if text.contains("BEGIN ENCRYPTED PRIVATE KEY") || text.contains("Proc-Type: 4,ENCRYPTED") {
         return Err(TlsError::Encrypted { path: path.to_owned() });
     }
-    PrivateKeyDer::from_pem_slice(&bytes).map_err(|error| match error {
+    PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(|error| match error {
         pem::Error::NoItemsFound => TlsError::NoKey { path: path.to_owned() },
         error => TlsError::Pem { path: path.to_owned(), error },
     })
@@ -346,9 +345,9 @@ fn warnings(certificate: &CertificateDer<'_>, now: ASN1Time) -> Vec<String> {
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let bytes =
-        read_bytes(path).map_err(|error| TlsError::Unreadable { path: shown_path(path), error })?;
-    let chain = CertificateDer::pem_slice_iter(&bytes).collect::<Result<Vec<_>, _>>();
+    let text =
+        read_pem(path).map_err(|error| TlsError::Unreadable { path: shown_path(path), error })?;
+    let chain = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
     let chain = chain.map_err(|error| TlsError::Pem { path: path.to_owned(), error })?;
     if chain.is_empty() { Err(TlsError::Empty { path: path.to_owned() }) } else { Ok(chain) }
 }

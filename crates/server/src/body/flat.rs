@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::fmt;
 
+use percent_encoding::percent_decode_str;
 use serde::de::value::StrDeserializer;
 use serde::de::{
     self, DeserializeOwned, DeserializeSeed, Deserializer, IntoDeserializer, MapAccess, Unexpected,
@@ -50,34 +51,26 @@ pub(super) fn read<T: DeserializeOwned>(text: &str) -> Result<T, FormError> {
     T::deserialize(Flat { pairs, value: None })
 }
 
-/// Undoes percent encoding, once and strictly; with `plus`, `+` stands for a blank.
-pub(crate) fn decoded(text: &str, plus: bool) -> Result<String, &'static str> {
-    let bytes = text.as_bytes();
-    let mut clear = Vec::with_capacity(bytes.len());
-    let mut at = 0;
-    while at < bytes.len() {
-        let byte = match bytes[at] {
-            b'%' => {
-                let digit = |at: usize| bytes.get(at).and_then(|b| char::from(*b).to_digit(16));
-                let pair = digit(at + 1).zip(digit(at + 2));
-                let (high, low) = pair.ok_or(
-                    "a `%` must be followed by two hexadecimal digits: write `%25` for the \
-                    character itself",
-                )?;
-                at += 2;
-                u8::try_from(high * 16 + low).expect("two digits are a byte")
-            }
-            b'+' if plus => b' ',
-            other => other,
-        };
-        clear.push(byte);
-        at += 1;
+/// Undoes percent encoding, once and strictly.
+pub(crate) fn decoded(text: &str) -> Result<String, &'static str> {
+    // The library would keep such a `%`.
+    let is_escape = |after: &str| matches!(after.as_bytes(), [high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit());
+    if !text.split('%').skip(1).all(is_escape) {
+        return Err(
+            "a `%` must be followed by two hexadecimal digits: write `%25` for the character itself",
+        );
     }
-    String::from_utf8(clear).map_err(|_| "the percent-encoded text is not UTF-8")
+    let clear = percent_decode_str(text).decode_utf8();
+    clear.map(Cow::into_owned).map_err(|_| "the percent-encoded text is not UTF-8")
+}
+
+/// As [`decoded`], for a name or value of a form or query, where `+` stands for a blank.
+pub(crate) fn form_decoded(text: &str) -> Result<String, &'static str> {
+    decoded(&text.replace('+', " "))
 }
 
 fn part(text: &str, field: Option<&str>) -> Result<String, FormError> {
-    decoded(text, true).map_err(|why| FormError {
+    form_decoded(text).map_err(|why| FormError {
         field: Some(field.unwrap_or(text).to_owned()),
         reason: Some(BadReason::Encoding),
         message: why.to_owned(),
@@ -207,18 +200,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fuzzed_forms_are_decoded_as_by_browsers_or_rejected() {
+    fn fuzzed_forms_cause_no_panic() {
         let valid = b"ttl=30&note=a+b%20%C3%A4&mode=shared&reentrant=true&permits=3";
         for (mut fuzzer, _seed) in crate::fuzz::Fuzzer::all() {
             let text = String::from_utf8_lossy(&fuzzer.mutate(valid)).into_owned();
             drop(read::<tenure_api::AcquireRequest>(&text));
-            if let Ok(ours) = decoded(&text, true) {
-                let spaced = text.replace('+', " ");
-                assert_eq!(
-                    ours,
-                    percent_encoding::percent_decode_str(&spaced).decode_utf8().unwrap()
-                );
-            }
         }
     }
 }

@@ -1,8 +1,10 @@
 //! The query of a URL. Each parameter is decoded and checked when it is read, so that errors come in DoubleDutch's order.
 
 use http::Uri;
+use percent_encoding::percent_decode_str;
 
 use super::answer::Endpoint;
+use crate::body::form_decoded;
 use crate::redaction::without_secrets;
 
 /// Logs show this instead of a path that contains a secret.
@@ -18,14 +20,14 @@ impl<'a> Query<'a> {
 
     /// The value of the parameter `name`, if there is one. Unknown parameters are ignored, as by DoubleDutch.
     pub(super) fn one(&self, name: &'static str) -> Result<Option<String>, BadParameter> {
-        let mut values = pairs(self.0).filter(|(n, _)| decode(n).as_deref() == Some(name));
+        let mut values = pairs(self.0).filter(|(n, _)| form_decoded(n).as_deref() == Ok(name));
         let Some((_, value)) = values.next() else { return Ok(None) };
         if values.next().is_some() {
             return Err(BadParameter { name, why: "supplied twice" });
         }
-        decode(value.unwrap_or_default())
+        form_decoded(value.unwrap_or_default())
             .map(Some)
-            .ok_or(BadParameter { name, why: "not percent-encoded UTF-8" })
+            .map_err(|_| BadParameter { name, why: "not percent-encoded UTF-8" })
     }
 }
 
@@ -51,7 +53,7 @@ pub(crate) fn secret_in(uri: &Uri) -> Option<String> {
 
 // Whether an escaped `auth=` or `token=` is somewhere in the text.
 fn has_secret(text: &str) -> bool {
-    let text = decode_lossy(text).to_ascii_lowercase();
+    let text = percent_decode_str(text).decode_utf8_lossy().to_ascii_lowercase();
     text.contains("auth=") || text.contains("token=")
 }
 
@@ -60,28 +62,6 @@ fn pairs(query: &str) -> impl Iterator<Item = (&str, Option<&str>)> {
         Some((name, value)) => (name, Some(value)),
         None => (pair, None),
     })
-}
-
-/// `%41` is `A` and `+` a space; `None` if a `%` is not followed by two digits or the result is not UTF-8.
-fn decode(text: &str) -> Option<String> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text.bytes();
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'+' => b' ',
-            b'%' => hex(rest.next()?)? << 4 | hex(rest.next()?)?,
-            plain => plain,
-        });
-    }
-    String::from_utf8(bytes).ok()
-}
-
-fn hex(digit: u8) -> Option<u8> {
-    char::from(digit).to_digit(16).and_then(|d| u8::try_from(d).ok())
-}
-
-fn decode_lossy(text: &str) -> String {
-    decode(text).unwrap_or_else(|| text.replace("%3d", "=").replace("%3D", "="))
 }
 
 #[cfg(test)]

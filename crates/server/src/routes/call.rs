@@ -103,7 +103,7 @@ impl Call {
     /// A name in the path, decoded. An error calls it `field`.
     pub(super) fn name(&self, index: usize, field: &str) -> Result<String, Error> {
         let encoded = &self.parts.uri.path()[self.names[index].clone()];
-        let decoded = body::decoded(encoded, false);
+        let decoded = body::decoded(encoded);
         decoded.map_err(|why| Error::field(field, BadReason::Encoding, why))
     }
 
@@ -142,7 +142,7 @@ impl Call {
         }
     }
 
-    /// The token that the client knows its grant by. It is in a header, which earlier servers ignore.
+    /// The token that the client knows its grant by.
     pub(super) fn token(&self) -> Result<Option<Token>, Error> {
         let invalid = |_| {
             Error::field(
@@ -155,7 +155,7 @@ impl Call {
         text.map(|text| text.parse().map(Token::new).map_err(invalid)).transpose()
     }
 
-    /// Whether the entries for each lock count as a request of their own. It is in a header, which earlier servers ignore.
+    /// Whether the entries for each lock count as a request of their own.
     pub(super) fn has_independent_entries(&self) -> Result<bool, Error> {
         let invalid = |_| {
             Error::field(

@@ -16,8 +16,8 @@ use serde_json::value::RawValue;
 use tenure_api::{BadReason, Code};
 
 use super::{OpenBody, Part};
+use crate::body::without_byte_order_mark;
 use crate::error::{self, Error};
-use crate::files::without_byte_order_mark;
 use crate::listen::limits::WEBSOCKET_REQUESTS_MAX;
 use crate::listen::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
 use crate::routes;

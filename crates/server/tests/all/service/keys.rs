@@ -35,7 +35,7 @@ const SLOW: &str = "slow-key-01234567";
 
 fn hex(secret: &str) -> String {
     use sha2::{Digest, Sha256};
-    Sha256::digest(secret.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(Sha256::digest(secret.as_bytes()))
 }
 
 async fn server() -> Server {

@@ -15,11 +15,8 @@ const SLOW: &str = "slow-key-01234567";
 const GAP: Duration = Duration::from_millis(20);
 
 async fn server() -> Server {
-    let hex = |secret: &str| -> String {
-        Sha256::digest(secret).iter().map(|byte| format!("{byte:02x}")).collect()
-    };
     let key = |name, secret: &str, rest| {
-        let sha256 = hex(secret);
+        let sha256 = hex::encode(Sha256::digest(secret));
         format!("[[keys]]\nname = \"{name}\"\nsha256 = \"{sha256}\"\nroles = [\"lock\"]\n{rest}\n")
     };
     let file = key("worker", WORKER, "prefixes = [\"ci/\"]")
