@@ -71,10 +71,6 @@ pub(super) struct BackendSection {
     pub(super) store: Option<String>,
     pub(super) epoch: Option<u64>,
     pub(super) format_version: Option<u64>,
-    #[serde(rename = "node_ttl")]
-    _node_ttl: Option<String>,
-    #[serde(rename = "advertise")]
-    _advertise: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -29,12 +29,6 @@ use syntax_error::in_one_line;
 const DRAIN_DEFAULT: Duration = Duration::from_secs(30);
 /// Longest time that a response may be delayed.
 const HOLD_MAX: Duration = Duration::from_secs(600);
-/// Keys of later versions. A file may have them if they are turned off, so that several versions can use it.
-const UNSUPPORTED: [(&str, &str, &str); 3] = [
-    ("backend", "node_ttl", "the registration of servers over a database"),
-    ("backend", "advertise", "forwarding between servers over a database"),
-    ("limits", "rows", "tables"),
-];
 
 impl Config {
     /// Loads the configuration: `overrides` have precedence over the file that they name (or
@@ -42,7 +36,7 @@ impl Config {
     pub fn load(overrides: &Overrides) -> Result<Config, ConfigError> {
         let path = match &overrides.config {
             Some(path) if path.as_os_str().is_empty() => None,
-            Some(path) => Some(PathResolver::of_process().file(path)),
+            Some(path) => Some(PathResolver::of_process().full(path)),
             None => Some(PathBuf::from(FILE)).filter(|path| !is_absent(path)),
         };
         let mut file = match &path {
@@ -70,13 +64,6 @@ fn read(path: &Path) -> Result<file::File, ConfigError> {
 
 /// Parses the file. The error is a message for people.
 fn parse(text: &str) -> Result<file::File, String> {
-    let table: toml::Table = text.parse().map_err(|error| in_one_line(text, &error))?;
-    for (section, key, what) in UNSUPPORTED {
-        let value = table.get(section).and_then(|section| section.get(key));
-        if value.is_some_and(|value| !is_off(value)) {
-            return Err(format!("`{section}.{key}`: {what} is not in this version: remove it"));
-        }
-    }
     toml::from_str(text).map_err(|error| match misplaced(text, &error) {
         Some(advice) => advice,
         None => in_one_line(text, &error),
@@ -105,17 +92,6 @@ fn misplaced(text: &str, error: &toml::de::Error) -> Option<String> {
     }
     let advice = format!("line {line}: `{key}` belongs below the line {}", sections.join(" or "));
     (!sections.is_empty()).then_some(advice)
-}
-
-/// Whether the value of an unsupported key turns its feature off.
-fn is_off(value: &toml::Value) -> bool {
-    match value {
-        toml::Value::String(text) => text.is_empty(),
-        toml::Value::Table(table) => table.is_empty(),
-        toml::Value::Array(array) => array.is_empty(),
-        toml::Value::Boolean(on) => !on,
-        _ => false,
-    }
 }
 
 fn resolve(
@@ -303,11 +279,13 @@ fn format_version(
     flags: &Overrides,
     file: &file::BackendSection,
 ) -> Result<Option<FormatVersion>, ConfigError> {
-    let (first, latest) = (FormatVersion::FIRST, FormatVersion::LATEST);
+    let (oldest, latest) = (FormatVersion::OLDEST_WRITTEN, FormatVersion::LATEST);
     match flags.format_version.or(file.format_version).map(FormatVersion::new) {
-        Some(version) if !(first..=latest).contains(&version) => Err(value(
+        Some(version) if !(oldest..=latest).contains(&version) => Err(value(
             "format_version",
-            format!("must be from {first} to {latest} in this version of Tenure, not {version}"),
+            format!(
+                "must be from {oldest} to {latest} in this version of Tenure, not {version}: remove the setting, or give {oldest}"
+            ),
         )),
         version => Ok(version),
     }

@@ -28,8 +28,8 @@ pub(super) fn resolve(
         (file_of(&mut flags.api_key), &mut None),
     ] {
         match (flag, setting) {
-            (Some(path), _) => *path = here.file(path),
-            (None, Some(path)) => *path = beside.file(path),
+            (Some(path), _) => *path = here.full(path),
+            (None, Some(path)) => *path = beside.full(path),
             (None, None) => {}
         }
     }

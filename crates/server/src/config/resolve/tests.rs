@@ -76,13 +76,7 @@ fn a_misplaced_key_is_rejected_with_its_section() {
     }
 }
 
-#[test]
-fn keys_of_later_versions_have_an_error_of_their_own() {
-    assert!(complaint("[backend]\nnode_ttl = \"10s\"").contains("`backend.node_ttl`"));
-    assert!(complaint("[limits]\nrows = 7").contains("tables is not in this version"));
-}
-
-/// The sample that all versions share, with everything in it that any version knows.
+/// A file with most settings.
 const SAMPLE: &str = include_str!("sample.toml");
 const CLUSTER: &str = r#"
 [cluster]
@@ -93,7 +87,7 @@ peer_secret_file = "/etc/tenure/peer-secret"
 "#;
 
 #[test]
-fn the_sample_of_all_versions_is_accepted_without_a_cluster() {
+fn the_sample_is_accepted_without_a_cluster() {
     let config = load(SAMPLE).unwrap();
     assert_eq!((config.listen.len(), config.keys.len()), (2, 2));
     assert_eq!(config.settings.drain, Duration::from_secs(30));
@@ -142,10 +136,14 @@ fn a_log_and_a_database_exclude_each_other() {
 }
 
 #[test]
-fn format_version_must_be_known() {
-    assert_eq!(load("[backend]\nformat_version = 4").unwrap().format_version.unwrap().get(), 4);
-    for unknown in [0, 1000] {
-        assert!(complaint(&format!("[backend]\nformat_version = {unknown}")).contains("from 1 to"));
+fn format_version_must_be_one_that_is_written() {
+    let setting = |version| format!("[backend]\nformat_version = {version}");
+    for version in [FormatVersion::OLDEST_WRITTEN, FormatVersion::LATEST] {
+        assert_eq!(load(&setting(version.get())).unwrap().format_version, Some(version));
+    }
+    for version in [0, 9, 1000] {
+        let complaint = complaint(&setting(version));
+        assert!(complaint.ends_with("remove the setting, or give 10"), "{complaint}");
     }
 }
 
