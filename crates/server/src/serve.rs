@@ -150,7 +150,9 @@ fn database_exit(error: &tenure_database::OpenError) -> Exit {
     use tenure_database::OpenError;
     match error {
         OpenError::Store(_) => Exit::Unreachable,
-        OpenError::Foreign { .. } | OpenError::NewerFormat { .. } => Exit::Data,
+        OpenError::Foreign { .. } | OpenError::NewerFormat { .. } | OpenError::OlderFormat => {
+            Exit::Data
+        }
     }
 }
 

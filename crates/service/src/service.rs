@@ -87,21 +87,14 @@ impl Service {
     }
 
     /// Submits a command to the backend, and shows it and its answer to the host.
-    ///
-    /// Only the leader or the record knows whether the format version is high enough. If not, the backend executes a
-    /// [`Command::Tick`] in its place, because older programs must be able to read the log. That becomes an error here.
     pub(crate) async fn execute(&self, command: Command) -> Result<Reply, Error> {
         if self.is_short_of_ids(&command) {
             Box::pin(self.admit_request_id(&command)).await?;
         }
         let number = self.host.submitting(&command);
-        let requirement = command.requirement();
         let reply = self.backend.submit_unboxed(command).await;
         self.host.answered(number, reply.as_ref().map(|reply| &reply.answer));
-        match (reply?, requirement) {
-            (Reply { answer: Answer::Done, .. }, Some(unmet)) => Err(Error::format_too_low(unmet)),
-            (reply, _) => Ok(reply),
-        }
+        Ok(reply?)
     }
 
     /// This service with a [backend for an API key](Backend::for_key), if that makes a difference.

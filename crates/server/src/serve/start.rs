@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_core::{Answer, Command, FormatVersion, KeyRecord, SubmitError, Unready};
+use tenure_core::{Answer, Command, KeyRecord, SubmitError, Unready};
 use tenure_database::{Database, Scope};
 use tenure_log::{Cluster, Durability, Fault, Log, Observer};
 use tenure_runtime::SystemRuntime;
@@ -477,13 +477,7 @@ async fn open_database(
     metrics: &Metrics,
     observer: Observer,
 ) -> Result<Database, StartError> {
-    let mut url = url.clone();
-    if url.driver == "postgres" && config.format_version.is_some_and(|it| it < FormatVersion::PAGES)
-    {
-        // Programs of that format version refuse later tables.
-        url.options.entry("tables".into()).or_insert_with(|| "1".into());
-    }
-    let store = metrics.timed(tenure_store::open(&url).await?);
+    let store = metrics.timed(tenure_store::open(url).await?);
     let options = tenure_database::Options {
         store,
         format_version: config.format_version,

@@ -64,7 +64,7 @@ impl Backend for Log {
     }
 
     fn has_transactions(&self) -> bool {
-        self.format_version() >= FormatVersion::TRANSACTIONS
+        true
     }
 
     fn releases_undelivered_grants(&self) -> bool {

@@ -2,8 +2,7 @@
 
 use tenure_api::{BadReason, Code, CycleMember, LostName, Problem, Seconds, SessionEndName};
 use tenure_core::{
-    Cycle, Ended, HeldBy, Holder, Lost, LostReason, OperatorAction, Refusal, Requirement,
-    SessionEnd,
+    Cycle, Ended, HeldBy, Holder, Lost, LostReason, OperatorAction, Refusal, SessionEnd,
 };
 
 use super::{Error, RETRY_UNAVAILABLE};
@@ -70,18 +69,6 @@ impl Error {
             | Refusal::NotFound { .. } => {}
         }
         error
-    }
-
-    /// The error for a request that needs a higher format version than the stored data has.
-    pub(crate) fn format_too_low(unmet: Requirement) -> Self {
-        let Requirement { what, version } = unmet;
-        let mut detail = format!(
-            "{what} needs format version {version}: upgrade all servers, then start them with --format-version {version} (see: tenure cluster status)"
-        );
-        if unmet == Requirement::END_DELAY {
-            detail.push_str("; `tenure break NAME --any` also ends a delay, and any grant");
-        }
-        Self::with_detail(Code::NotSupported, detail)
     }
 }
 
@@ -196,13 +183,13 @@ fn visible(cycle: &Cycle, identity: &Identity) -> Vec<CycleMember> {
     let name = |name: &str| if identity.covers(name) { name } else { HIDDEN }.to_owned();
     let members = cycle.members.iter().map(|member| {
         let is_visible = identity.covers(member.name.as_str());
-        CycleMember {
-            name: name(member.name.as_str()),
-            owner: if is_visible { member.owner.to_string() } else { HIDDEN.to_owned() },
-            session: member.session.filter(|_| is_visible).map(|id| id.to_string()),
-            note: member.note.as_ref().filter(|_| is_visible).map(ToString::to_string),
-            waits_for: name(member.waits_for.as_str()),
-        }
+        CycleMember::builder()
+            .name(name(member.name.as_str()))
+            .owner(if is_visible { member.owner.to_string() } else { HIDDEN.to_owned() })
+            .session(member.session.filter(|_| is_visible).map(|id| id.to_string()))
+            .note(member.note.as_ref().filter(|_| is_visible).map(ToString::to_string))
+            .waits_for(name(member.waits_for.as_str()))
+            .build()
     });
     members.collect()
 }

@@ -160,7 +160,6 @@ impl Server {
                 self.machine.attach_session(&attached, self.time);
             }
         }
-        let command = command.for_version(self.machine.format());
         let batch = Batch { now: self.time, wall: WallTime(self.date), commands: vec![command] };
         self.machine.apply(&batch).answers.remove(0)
     }

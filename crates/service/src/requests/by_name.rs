@@ -35,7 +35,7 @@ pub struct NamedGrant {
 pub struct NamedValue {
     /// Names the holder, and is shown as its note.
     pub value: Arc<[u8]>,
-    /// See [`redis_details`](tenure_core::Attributes::redis_details). They need the format version [`AMEND`](tenure_core::FormatVersion::AMEND).
+    /// See [`redis_details`](tenure_core::Attributes::redis_details).
     pub details: Option<Arc<[u8]>>,
 }
 
@@ -221,8 +221,7 @@ impl Service {
     /// Replaces the value and the lease of a grant. False: the lease has ended, or the deadline is not the expected one.
     /// It is an error if the grant has several locks.
     ///
-    /// From the format version [`REDIS_HOLDERS`](tenure_core::FormatVersion::REDIS_HOLDERS) on, another
-    /// [`NamedValue::value`] gets a new token.
+    /// Another [`NamedValue::value`] gets a new token.
     pub fn amend_by_name<'a>(
         &'a self,
         identity: &'a Identity,
@@ -319,8 +318,7 @@ impl Service {
         })
     }
 
-    /// Whether this API key has released the lock with this request, within [`limits::RECEIPT_RETENTION`] at least. Always
-    /// false below the format version [`REDIS_HOLDERS`](tenure_core::FormatVersion::REDIS_HOLDERS).
+    /// Whether this API key has released the lock with this request, within [`limits::RECEIPT_RETENTION`] at least.
     pub fn was_released_by<'a>(
         &'a self,
         identity: &'a Identity,

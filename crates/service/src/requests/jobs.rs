@@ -15,9 +15,7 @@ use tenure_api::{
     JobStateName, JobView, Jobs, JobsQuery, PlanJobRequest, RerunJobRequest, Seconds,
 };
 use tenure_core::job::{Finish, Job, JobAction, JobCommand, NamedJob};
-use tenure_core::{
-    Answer, Command, FormatVersion, LockName, OperatorAction, Reason, Requirement, RunEnd, limits,
-};
+use tenure_core::{Answer, Command, LockName, OperatorAction, Reason, RunEnd, limits};
 
 use super::fields::{HOLD_MAX, page_limit, visible_prefixes};
 use crate::jobs::{JobStatus, detail, start, view};
@@ -36,9 +34,8 @@ impl Service {
             check_name(identity, name)?;
             let job = self.job_for_zone(name, &request.schedule, &request.time_zone).await?;
             let mut plan = start::plan(&request, job.as_deref(), ttl_max(identity), self.date())?;
-            let has_queue = self.format_version() >= FormatVersion::SCHEDULERS;
-            plan.hold = has_queue.then(|| Seconds(self.host.hold().min(HOLD_MAX)));
-            self.require(Requirement::JOBS).map(|()| plan)
+            plan.hold = Some(Seconds(self.host.hold().min(HOLD_MAX)));
+            Ok(plan)
         })
     }
 
@@ -107,7 +104,6 @@ impl Service {
     pub fn job<'a>(&'a self, name: &'a LockName) -> BoxFuture<'a, Result<JobView, Error>> {
         Box::pin(async move {
             let job = self.backend.job(name).await?;
-            self.require(Requirement::JOBS)?;
             job.map(|job| view::job_view(name, &job, self.date()))
                 .ok_or_else(|| Error::not_found("job"))
         })
@@ -135,7 +131,6 @@ impl Service {
                 };
                 self.visit_jobs(&prefix, query.after.clone(), Freshness::Current, visit).await?;
             }
-            self.require(Requirement::JOBS)?;
             let mut page = Jobs::default();
             page.next = (found.len() > limit).then(|| found[limit - 1].0.clone());
             for (name, job) in found.iter().take(limit) {
@@ -218,15 +213,6 @@ impl Service {
             Answer::JobChanged { is_accepted } => Ok(is_accepted),
             other => Err(unexpected(&other)),
         }
-    }
-
-    fn require(&self, requirement: Requirement) -> Result<(), Error> {
-        if self.format_version() >= requirement.version {
-            return Ok(());
-        }
-        let too_low = || Error::format_too_low(requirement);
-        // A node that is not ready may not know the version yet.
-        Err(self.backend.status().reason.map_or_else(too_low, Error::unavailable))
     }
 }
 

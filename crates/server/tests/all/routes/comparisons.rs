@@ -1,7 +1,6 @@
 //! Comparisons of a client's open requests with the stored ones.
 
 use serde_json::{Value, json};
-use tenure_core::FormatVersion;
 
 use super::Api;
 use super::tables::over_a_database;
@@ -205,22 +204,6 @@ async fn converted_grant_is_not_lost(api: Api) {
     assert_eq!(client.by_lease("renew", json!({})).await["first_token"], client.grant["token"]);
     client.by_lease("release", json!({})).await;
     assert_eq!(client.compare(stated).await["released"], json!([1]));
-}
-
-#[tokio::test]
-async fn converted_grant_is_not_lost_in_a_format_without_attributes() {
-    for store in [None, Some("memory:".parse().unwrap())] {
-        let api = Api::start_with("", |config| {
-            config.store = store;
-            config.format_version = Some(FormatVersion::END_DELAY);
-        });
-        let client = Client::start_at(api.await).await;
-        for mode in ["shared", "exclusive"] {
-            client.by_lease("convert", json!({"mode": mode})).await;
-        }
-        let stated = json!({"requests": [{"number": 1, "holds": client.holds(0)}]});
-        assert_eq!(client.compare(stated).await, nothing());
-    }
 }
 
 async fn second_grant_to_a_request_is_lost_even_after_an_upgrade(api: Api) {

@@ -2,7 +2,6 @@
 
 use http::Method;
 use serde_json::{Value, json};
-use tenure_core::FormatVersion;
 
 use super::tables::{over_a_database, send};
 use super::{Api, Reply};
@@ -161,20 +160,4 @@ async fn wrong_requests_name_their_field(api: Api) {
     let daily = json!({"schedule": "@daily"});
     assert_eq!(api.post_as(key, "/v1/jobs/a/plan", daily.clone()).await.json["ttl"], 60);
     assert_eq!(api.post("/v1/jobs/a/plan", daily).await.json["ttl"], 600);
-}
-
-#[tokio::test]
-async fn lower_format_version_has_no_jobs() {
-    for store in [None, Some("memory:")] {
-        let api = Api::start_with("", |config| {
-            config.store = store.map(|url| url.parse().unwrap());
-            config.format_version = Some(FormatVersion::SECTIONS);
-        })
-        .await;
-        let (_, session) = api.session().await;
-        assert_eq!(start(&api, "a", &session).await.status, 501);
-        assert_eq!(api.post("/v1/jobs/a/plan", json!({"every": 1})).await.status, 501);
-        assert_eq!(api.get("/v1/jobs").await.status, 501);
-        api.take("a").await;
-    }
 }

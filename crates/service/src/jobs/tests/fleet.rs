@@ -223,13 +223,6 @@ fn cron_in_three_zones_runs_or_warns() {
 
 #[test]
 #[should_panic(expected = "was dropped")]
-fn oracle_rejects_the_rules_of_format_8() {
-    let server = Server::new(Storage::Log, FormatVersion::HISTORY_KEYS);
-    Fleet::run(server, 0, two_schedules(Host::under_cron));
-}
-
-#[test]
-#[should_panic(expected = "was dropped")]
 fn oracle_rejects_a_client_that_does_not_tell_its_zone() {
     let host = Host::new(Starter::Cron(cron(OFFICE_HOURS.0)), OFFICE_HOURS, NEW_YORK);
     Fleet::run(Server::new(Storage::Log, FormatVersion::LATEST), 0, vec![host]);

@@ -11,8 +11,8 @@ fn daily_jobs() -> impl Iterator<Item = (Server, StartJobRequest)> {
         .flat_map(|job| servers().map(|server| (server, job.clone())))
 }
 
-/// The daily start of a client that knows only `at_least`. Returns its request if it is granted.
-fn start_as_earlier_client(server: &mut Server) -> Option<Acquire> {
+/// The daily start of a client that runs the job as a lock with a delay. Returns its request if it is granted.
+fn start_with_delay(server: &mut Server) -> Option<Acquire> {
     let (owner, at_least) = (Owner::new("once-1").ok(), Duration::from_millis(DAY / 10 * 9));
     let attributes = tenure_core::marks::of_acquire(owner.as_ref());
     let acquire = Acquire { owner, at_least, attributes, ..server.acquire() };
@@ -36,8 +36,8 @@ fn release(server: &mut Server, acquire: &Acquire) {
     );
 }
 
-fn run_as_earlier_client(server: &mut Server) -> bool {
-    start_as_earlier_client(server).inspect(|acquire| release(server, acquire)).is_some()
+fn run_with_delay(server: &mut Server) -> bool {
+    start_with_delay(server).inspect(|acquire| release(server, acquire)).is_some()
 }
 
 fn lock(server: &mut Server) -> bool {
@@ -150,31 +150,27 @@ fn run_whose_session_is_closed_without_a_report_is_lost() {
 
 #[test]
 fn release_by_request_id_keeps_the_next_run_away() {
-    for (format, runs) in [(FormatVersion::HISTORY_KEYS, 3), (FormatVersion::LATEST, 1)] {
-        let mut server = Server::new(Storage::Log, format);
-        let run = |_| {
-            let RequestName::Client(request) = start_as_earlier_client(&mut server)?.request else {
-                return None;
-            };
-            let cancel = Cancel {
-                caller: caller(),
-                names: vec![name()],
-                session: None,
-                request,
-                attributes: Default::default(),
-            };
-            Some(server.apply(None, Command::Cancel(Box::new(cancel))))
-        };
-        assert_eq!((0..3).filter_map(run).count(), runs);
-    }
+    let [mut server, _] = servers();
+    let RequestName::Client(request) = start_with_delay(&mut server).unwrap().request else {
+        panic!("it has no id")
+    };
+    let cancel = Cancel {
+        caller: caller(),
+        names: vec![name()],
+        session: None,
+        request,
+        attributes: Default::default(),
+    };
+    server.apply(None, Command::Cancel(Box::new(cancel)));
+    assert!(start_with_delay(&mut server).is_none());
 }
 
 #[test]
-fn name_that_an_earlier_client_has_used_once_is_forgotten_and_never_overdue() {
+fn name_that_one_run_with_a_delay_has_used_is_forgotten_and_never_overdue() {
     for (runs, state) in [(1, JobStateName::Ok), (2, JobStateName::Overdue)] {
         for mut server in servers() {
             for _ in 0..runs {
-                let acquire = start_as_earlier_client(&mut server).unwrap();
+                let acquire = start_with_delay(&mut server).unwrap();
                 release(&mut server, &acquire);
                 server.pass(DAY);
                 assert!(!server.change(None, JobAction::Forget));
@@ -190,7 +186,7 @@ fn name_that_an_earlier_client_has_used_once_is_forgotten_and_never_overdue() {
 #[test]
 fn job_that_has_had_a_start_is_not_forgotten() {
     for mut server in servers() {
-        let acquire = start_as_earlier_client(&mut server).unwrap();
+        let acquire = start_with_delay(&mut server).unwrap();
         release(&mut server, &acquire);
         assert!(!server.run(&every(DAY)).started);
         server.pass(2 * DAY);
@@ -229,19 +225,24 @@ fn job_is_overdue_after_the_lateness_that_it_allows() {
     }
 }
 
-/// A server whose format was raised after a run of an earlier client had failed.
-fn upgraded_after_a_failure(storage: Storage) -> Server {
+/// A server that has replayed a daily run with this note at a format without jobs, and then the raise of the format.
+fn upgraded_after_a_run(storage: Storage, note: Note) -> Server {
     let mut server = Server::new(storage, FormatVersion::END_DELAY);
     let acquire = Acquire {
         owner: Owner::new("once-1").ok(),
         at_least: Duration::from_millis(DAY / 10 * 9),
-        note: Some(Note::cleaned("report").failed(Some(3))),
+        note: Some(note),
         ..server.acquire()
     };
     server.apply(None, Command::Acquire(Box::new(acquire.clone())));
     release(&mut server, &acquire);
+    assert!(server.machine.job(&name()).is_none());
     server.machine.raise_format(FormatVersion::LATEST);
     server
+}
+
+fn upgraded_after_a_failure(storage: Storage) -> Server {
+    upgraded_after_a_run(storage, Note::cleaned("report").failed(Some(3)))
 }
 
 #[test]
@@ -518,16 +519,16 @@ fn server_with_a_slow_clock_repeats_no_period() {
 #[test]
 fn earlier_and_present_clients_exclude_each_other() {
     for (mut server, job) in daily_jobs() {
-        assert!(server.run(&job).started && !run_as_earlier_client(&mut server));
+        assert!(server.run(&job).started && !run_with_delay(&mut server));
         for _ in 0..2 {
             server.date += DAY;
-            assert!(run_as_earlier_client(&mut server) && !lock(&mut server));
+            assert!(run_with_delay(&mut server) && !lock(&mut server));
             let skipped = server.run(&job);
             assert_eq!((skipped.reason, skipped.warning), (Some(SkipName::Done), None));
         }
         server.pass(9 * HOUR);
         server.apply(None, break_any());
-        assert!(run_as_earlier_client(&mut server));
+        assert!(run_with_delay(&mut server));
         server.pass(15 * HOUR);
         assert!(server.run(&job).started);
         assert_eq!(
@@ -539,16 +540,12 @@ fn earlier_and_present_clients_exclude_each_other() {
 
 #[test]
 fn delay_from_before_the_format_rose_counts_by_date() {
-    for format in [FormatVersion::END_DELAY, FormatVersion::SECTIONS] {
-        for (server, job) in daily_jobs() {
-            let mut server = Server::new(server.storage, format);
-            assert!(run_as_earlier_client(&mut server) && server.machine.job(&name()).is_none());
-            server.machine.raise_format(FormatVersion::LATEST);
-            server.date += HOUR;
-            assert_eq!(server.run(&job).reason, Some(SkipName::Done));
-            server.date += 23 * HOUR;
-            assert!(server.run(&job).started);
-        }
+    for (server, job) in daily_jobs() {
+        let mut server = upgraded_after_a_run(server.storage, Note::cleaned("report"));
+        server.date += HOUR;
+        assert_eq!(server.run(&job).reason, Some(SkipName::Done));
+        server.date += 23 * HOUR;
+        assert!(server.run(&job).started);
     }
 }
 

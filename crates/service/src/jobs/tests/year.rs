@@ -122,7 +122,7 @@ impl Year {
         let (time, length) = (self.times[period], self.length());
         for (host, error) in [("exact", 1000), ("drifting", MINUTE), ("wrong", 5 * MINUTE)] {
             let (mut job, at) = (self.job.clone(), time - error + self.random.below(2 * error));
-            // One machine has an earlier client, which polls.
+            // One machine has a client that polls.
             (job.host, job.hold) = (Note::new(host).ok(), HOLD.filter(|_| host != "drifting"));
             if self.random.below(4) > 0 {
                 self.add(at, Event::Start(Box::new(job)));

@@ -1,4 +1,4 @@
-//! Removes the jobs of earlier clients that use each name once.
+//! Removes the jobs that run as a lock with a delay, if their clients use each name once.
 
 use futures::future::BoxFuture;
 use futures::{StreamExt, TryStreamExt, stream};

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
 use tenure_core::job::{JobAction, JobCommand, NamedJob};
-use tenure_core::{Command, Page, Requirement, limits};
+use tenure_core::{Command, Page, limits};
 
 use crate::{Error, Freshness, Service};
 
@@ -12,7 +12,6 @@ impl Service {
     /// Records their runs. Returns false if it must be called again, because such a run may still be in progress.
     pub fn adopt_jobs(&self) -> BoxFuture<'_, Result<bool, Error>> {
         Box::pin(async move {
-            self.require(Requirement::SCHEDULERS)?;
             let mut recorded = BTreeSet::new();
             let visit = |(name, job): NamedJob| {
                 recorded.extend(job.last_ended_run().map(|_| name));

@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use tenure_api::{JobDue, WaitForJobRequest};
-use tenure_core::{LockName, Requirement};
+use tenure_core::LockName;
 
 use super::check_name;
 use crate::jobs::scheduler::{self, Outlook};
@@ -53,7 +53,6 @@ impl Service {
         request: &WaitForJobRequest,
     ) -> Result<Outlook, Error> {
         let job = self.backend.job(name).await?;
-        self.require(Requirement::SCHEDULERS)?;
         let mut outlook = scheduler::outlook(name, request, job.as_deref(), self.date())?;
         if let Some(declaration) = outlook.declaration.take() {
             let _reserved = self.admit_job(name).await?;

@@ -6,8 +6,8 @@ use futures::future::BoxFuture;
 use tenure_api::{Code, Incident, JobStart, Seconds, StartJobRequest};
 use tenure_core::job::{Job, Schedule, Start, StartAnswer};
 use tenure_core::{
-    Acquire, Answer, Claim, Command, FormatVersion, LeaseRecord, Life, LockName, RequestId,
-    RequestKey, RequestName, Want, marks,
+    Acquire, Answer, Claim, Command, LeaseRecord, Life, LockName, RequestId, RequestKey,
+    RequestName, Want, marks,
 };
 
 use super::{check_name, ttl_max};
@@ -152,9 +152,7 @@ impl StartCall<'_> {
         let start = self.read_start(job.as_deref())?;
         let _reserved = self.service.admit_job(&self.name).await?;
         let mut answer = self.submit(&start).await?;
-        if let Some(twin) = new_interval::twin_declaration(&start, &answer)
-            && self.service.format_version() >= FormatVersion::SCHEDULERS
-        {
+        if let Some(twin) = new_interval::twin_declaration(&start, &answer) {
             self.service.change_job(self.identity, self.name.clone(), twin).await?;
             answer = self.submit(&start).await?;
         }
