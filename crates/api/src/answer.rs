@@ -84,6 +84,7 @@ impl From<tenure_core::Renewed> for Renewed {
             valid_for: sure(renewed.expires_in),
             expires_in: Seconds(renewed.expires_in),
             recall: renewed.recall.map(RecallView::from),
+            first_token: renewed.first_token,
         };
         let mut locks = renewed.locks;
         match locks.len() {
@@ -105,7 +106,17 @@ impl From<tenure_core::Released> for Released {
             cancelled: released.cancelled,
             depth: Some(released.depth).filter(|depth| *depth > 0),
             held_for: Seconds(released.held_for),
+            locks: Vec::new(),
         }
+    }
+}
+
+impl Released {
+    /// The release of a lease, with its locks if it had several.
+    pub fn of_lease(mut released: tenure_core::Released) -> Self {
+        let several =
+            if released.locks.len() > 1 { std::mem::take(&mut released.locks) } else { Vec::new() };
+        Released { locks: several.into_iter().map(GrantedName::from).collect(), ..released.into() }
     }
 }
 
@@ -115,14 +126,16 @@ impl From<Recall> for RecallView {
     }
 }
 
-impl From<tenure_core::SessionOpened> for SessionOpened {
-    fn from(opened: tenure_core::SessionOpened) -> Self {
+impl SessionOpened {
+    /// A new session whose updates begin after `cursor`.
+    pub fn of(opened: tenure_core::SessionOpened, cursor: String) -> Self {
         SessionOpened {
             id: opened.session.id,
             session: opened.session,
             ttl: Seconds(opened.ttl),
             valid_for: sure(opened.expires_in),
             expires_in: Seconds(opened.expires_in),
+            cursor: Some(cursor),
         }
     }
 }
@@ -135,6 +148,7 @@ impl From<tenure_core::KeptAlive> for KeptAlive {
             expires_in: Seconds(kept.expires_in),
             lost: kept.lost.into_iter().map(LostEvent::from).collect(),
             recalled: kept.recalled.into_iter().map(RecalledEvent::from).collect(),
+            compare: true,
         }
     }
 }

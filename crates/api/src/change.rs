@@ -9,6 +9,7 @@ use tenure_core::{
     Action, KeyName, LockName, Note, Owner, Prefix, Reason, RowKey, SessionId, TableName, Token,
     Topic,
 };
+use typed_builder::TypedBuilder;
 use utoipa::openapi::RefOr;
 use utoipa::openapi::schema::{Object, ObjectBuilder, Schema, Type};
 use utoipa::{IntoParams, ToSchema};
@@ -168,7 +169,8 @@ impl ChangeEvent {
 }
 
 /// A change with its cursor, for the long poll.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, TypedBuilder)]
+#[non_exhaustive]
 pub struct ChangesSeen {
     /// The `after` with which to continue after this change.
     pub cursor: String,
@@ -210,7 +212,8 @@ impl ToSchema for ChangesSeen {
 }
 
 /// The response of a long poll.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Changes {
     /// The changes in commit order; empty if there were none in time.
     pub changes: Vec<ChangesSeen>,
@@ -224,6 +227,7 @@ pub struct Changes {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct ChangesQuery {
     /// The kinds of changes, separated by commas: `lock`, `row`, `resource`. Absent: all, or `row` with `table` or `topic`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -256,6 +260,7 @@ pub struct ChangesQuery {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct SessionEventsQuery {
     /// A cursor; absent: from now on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -264,6 +269,7 @@ pub struct SessionEventsQuery {
 
 /// `event: lost`: the session lost a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct LostEvent {
     /// The lock.
     #[schema(value_type = String)]
@@ -285,6 +291,7 @@ pub struct LostEvent {
 
 /// `event: recalled`: an operator requests the release of a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct RecalledEvent {
     /// The lock.
     #[schema(value_type = String)]
@@ -306,6 +313,7 @@ pub struct RecalledEvent {
 
 /// `event: ended`: the session is over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct EndedEvent {
     /// The reason.
     pub reason: SessionEndName,
@@ -320,14 +328,16 @@ pub struct EndedEvent {
 }
 
 /// `event: resync`: changes are missing. Read everything again, then continue from this event's id.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct ResyncEvent {
     /// `compacted`: the changes in between are no longer kept.
     pub reason: String,
 }
 
 /// `event: end`: the server ends the stream.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct EndEvent {
     /// The reason.
     pub reason: EndReason,

@@ -8,7 +8,8 @@ use tenure_core::{Change, LockName, Prefix, RowChange, RowKey, TableName, Topic}
 use crate::change::ChangeEvent;
 
 /// The changes that a reader requests. `None`: no changes of this kind.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ChangeFilter {
     /// Locks whose names begin with this.
     pub locks: Option<Prefix>,
@@ -20,6 +21,7 @@ pub struct ChangeFilter {
 
 /// The rows whose changes a reader requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct RowFilter {
     /// Only this table.
     pub table: Option<TableName>,
@@ -35,6 +37,7 @@ pub struct RowFilter {
 
 /// The resources whose changes a reader requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct ResourceFilter {
     /// Only this kind.
     pub kind: Option<TableName>,

@@ -1,50 +1,11 @@
 //! The comparison of a client's open requests with those that are stored, which finds lost writes.
 
 use serde::{Deserialize, Serialize};
-use tenure_core::{LockName, SessionHandle, Token};
+use tenure_core::{LockName, SessionHandle};
 use utoipa::ToSchema;
 
-use crate::lock::Renewed;
-use crate::session::{HeldGrant, KeptAlive};
+use crate::session::HeldGrant;
 use crate::wire;
-
-/// The response to a keep-alive.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
-pub struct SessionRenewal {
-    /// The session.
-    #[serde(flatten)]
-    pub kept: KeptAlive,
-    /// Whether the client should send a comparison now; absent if the server does not have that route.
-    #[serde(default)]
-    pub compare: bool,
-}
-
-impl From<KeptAlive> for SessionRenewal {
-    fn from(kept: KeptAlive) -> Self {
-        SessionRenewal { kept, compare: true }
-    }
-}
-
-/// The response to the renewal of a lease.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
-pub struct GrantRenewal {
-    /// The grant.
-    #[serde(flatten)]
-    pub renewed: Renewed,
-    /// The lowest token of an upgraded grant before its first upgrade. Any other change of a token means that the storage
-    /// has lost the grant.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<u64>)]
-    pub first_token: Option<Token>,
-}
-
-impl From<tenure_core::Renewed> for GrantRenewal {
-    fn from(renewed: tenure_core::Renewed) -> Self {
-        GrantRenewal { first_token: renewed.first_token, renewed: renewed.into() }
-    }
-}
 
 /// `POST /v1/sessions/{id}/compare`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -98,10 +59,9 @@ pub struct OpenRequest {
     /// Its locks, if the client relies on its grant.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub holds: Vec<HeldGrant>,
-    /// Whether an upgrade may have been executed without the client's knowledge. Only servers of the release 0.5.0
-    /// need this to accept a higher token than `holds` has.
+    /// Ignored. The Rust library of release 0.7.0 sends it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub upgrading: bool,
+    upgrading: bool,
     /// Its locks, if the client knows that it is in the queue.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schema(value_type = Vec<String>)]

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{BadText, RowKey, RowValue};
+use typed_builder::TypedBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::code::names;
@@ -11,12 +12,18 @@ use crate::wire;
 /// `PUT /v1/consumers/{name}`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct ConsumerRequest {
     /// The cursor up to which all changes are processed.
     pub cursor: String,
 }
 
 impl ConsumerRequest {
+    /// The position at a cursor.
+    pub fn new(cursor: String) -> Self {
+        ConsumerRequest { cursor }
+    }
+
     /// The value of the row that stores it.
     pub fn to_value(&self) -> Result<RowValue, BadText> {
         RowValue::new(serde_json::to_string(self).expect("a text is JSON"))
@@ -29,7 +36,8 @@ impl ConsumerRequest {
 }
 
 /// A consumer's position.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct ConsumerSeen {
     /// Its name.
     #[schema(value_type = String)]
@@ -44,6 +52,7 @@ pub struct ConsumerSeen {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct ConsumersQuery {
     /// Only consumers after this one: `next` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -55,7 +64,8 @@ pub struct ConsumersQuery {
 }
 
 /// A page of consumers.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Consumers {
     /// By name.
     pub consumers: Vec<ConsumerLag>,
@@ -65,7 +75,8 @@ pub struct Consumers {
 }
 
 /// A consumer, and how far it is behind.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct ConsumerLag {
     /// Its position.
     #[serde(flatten)]

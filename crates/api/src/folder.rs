@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{LockName, Prefix};
+use typed_builder::TypedBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::lock::LockView;
@@ -11,6 +12,7 @@ use crate::wire;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct FoldersQuery {
     /// Only names that begin with this. Names that are equal up to the next `/` or `:` are grouped in a folder.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -29,7 +31,8 @@ pub struct FoldersQuery {
 }
 
 /// A page of folders and locks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Folders {
     /// By name.
     pub entries: Vec<FolderEntry>,
@@ -39,7 +42,8 @@ pub struct Folders {
 }
 
 /// A folder or a lock.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct FolderEntry {
     /// Present if the entry is a folder, which stands for four or more locks.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -51,6 +55,7 @@ pub struct FolderEntry {
 
 /// The locks below a prefix.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Folder {
     /// What their names begin with.
     pub prefix: String,

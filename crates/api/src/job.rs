@@ -1,4 +1,4 @@
-//! Scheduled jobs. Make a request with `default()`, and set its fields.
+//! Scheduled jobs.
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{Lease, LockName, Note, Owner, Prefix, Reason, RequestId, SessionHandle, Token};
@@ -37,8 +37,7 @@ pub struct JobPlan {
     /// Present if a common scheduler reads the expression in another way. The client shows or logs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
-    /// The `hold` that the server proposes for a start. Present from format version 9 on: only then may a start have
-    /// `hold`, `wait`, `overdue_after`, `utc_offsets` and `scheduler`.
+    /// The `hold` that the server proposes for a start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Seconds>,
     /// The zone that applies to a `schedule`.

@@ -12,6 +12,19 @@
 //! # Ok::<(), serde_json::Error>(())
 //! ```
 //!
+//! # Making a value
+//!
+//! Each struct can gain fields, so other crates cannot write its literal. Make a request with `default()`, or with `new` if it
+//! has required fields, and then set the others:
+//!
+//! ```
+//! let mut request = tenure_api::AcquireRequest::default();
+//! request.ttl = Some(tenure_api::Seconds::from_secs(30));
+//! ```
+//!
+//! A response is converted from an answer of the rules, or has a `builder()`. That requires every field, so that the server
+//! cannot forget a new one. A builder therefore changes with its struct: in a test, read the response from JSON.
+//!
 //! # How the parts work together
 //!
 //! These types are the wire format, and `tenure-core` has the rules and the stored format. They are separate so that either
@@ -33,12 +46,10 @@ mod code;
 mod comparison;
 mod consumer;
 mod folder;
-mod grant_release;
 mod incident;
 mod job;
 mod json;
 mod lock;
-mod lock_details;
 mod message;
 mod problem;
 mod purpose;
@@ -50,7 +61,6 @@ mod session;
 mod session_release;
 mod session_wait;
 mod timeline;
-mod versions;
 mod view;
 mod wait_chain;
 mod wall;
@@ -62,14 +72,11 @@ pub use change::{
 };
 pub use change_filter::{ChangeFilter, ResourceFilter, RowFilter};
 pub use code::{BadReason, Code};
-pub use comparison::{
-    CompareRequest, Comparison, Difference, GrantRenewal, OpenRequest, SessionRenewal,
-};
+pub use comparison::{CompareRequest, Comparison, Difference, OpenRequest};
 pub use consumer::{
     ConsumerLag, ConsumerRequest, ConsumerSeen, ConsumerState, Consumers, ConsumersQuery,
 };
 pub use folder::{Folder, FolderEntry, Folders, FoldersQuery};
-pub use grant_release::GrantRelease;
 pub use incident::{Incident, IncidentKind, IncidentRoot, IncidentRun, Incidents, IncidentsQuery};
 pub use job::{
     FinishJobRequest, JobConflict, JobDue, JobFinish, JobOutcome, JobPlan, JobRemoval, JobRerun,
@@ -84,7 +91,6 @@ pub use lock::{
     RecallAnswer, RecallRequest, RecallView, ReleaseRequest, ReleaseWithDelayRequest, Released,
     RenewRequest, Renewed, ResizeAnswer, ResizeRequest, SortName, StateFilter, Waiter, Wanted,
 };
-pub use lock_details::LockDetails;
 pub use message::{MessageEvent, MessageKind, MessagesQuery, Published, RecoveredEvent};
 pub use problem::{CycleMember, Problem};
 pub use purpose::{PurposeName, Run, RunOutcome};
@@ -97,10 +103,10 @@ pub use row::{
     IdsRequest, IdsTaken, PutRowQuery, RowActionName, RowKeys, RowSeen, RowWritten, Rows,
     RowsQuery, TableDropped, TableMade, TableSeen, Tables, TablesQuery,
 };
-pub use seconds::{NotSeconds, Seconds};
+pub use seconds::{NotSeconds, Seconds, brief};
 pub use service::{
     AddMemberRequest, Cluster, DrainAnswer, DrainRequest, Info, InfoKey, KeyList, KeyRequest,
-    KeyRotation, KeySecret, KeyView, LockCounts, Member, Rates, RoleName, RotateRequest, Stats,
+    KeySecret, KeyView, LockCounts, Member, MemberVersion, Rates, RoleName, RotateRequest, Stats,
     TopLock, TransferRequest, Welcome,
 };
 pub use session::{
@@ -110,9 +116,8 @@ pub use session::{
 pub use session_release::{ReleaseResult, ReleaseResults, SessionReleaseRequest};
 pub use session_wait::{
     AcquireResult, AcquireResults, ChangedWait, RawSessionAcquireRequest, SessionAcquireRequest,
-    SessionStart, SessionUpdates, SessionWaitRequest,
+    SessionUpdates, SessionWaitRequest,
 };
 pub use timeline::{Activity, Lane, LaneAction, Span, SpanKind, Timeline, TimelineQuery};
-pub use versions::{ClusterStatus, MemberVersion};
 pub use wait_chain::{ChainStep, ChainWaiter, LinkName, StepState, WaitChain};
 pub use wall::{NotTimestamp, Timestamp, today};

@@ -5,6 +5,7 @@ use tenure_core::{
     Claim, Ended, KeyName, Lease, LockName, LostReason, Note, Owner, Permits, Prefix, Reason,
     RequestId, SessionHandle, SessionId, Token,
 };
+use typed_builder::TypedBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::code::{Code, names};
@@ -45,6 +46,7 @@ impl Mode {
 
 /// A grant. Of one lock it has `name`, `token` and `mode` (or `permits` and `weight`), of a list `locks`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Grant {
     /// The lock, if the request was for one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -104,6 +106,7 @@ pub struct Grant {
 
 /// One lock of a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct GrantedName {
     /// Its name.
     #[schema(value_type = String)]
@@ -136,6 +139,7 @@ impl Grant {
 
 /// A renewed grant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Renewed {
     /// The lock, if there is one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -157,10 +161,16 @@ pub struct Renewed {
     /// An operator's request to release the lock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recall: Option<RecallView>,
+    /// The lowest token of an upgraded grant before its first upgrade. Any other change of a token means that the storage
+    /// has lost the grant.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u64>)]
+    pub first_token: Option<Token>,
 }
 
 /// An operator's request to release a lock soon.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct RecallView {
     /// The time limit, counted from this response.
     pub within: Seconds,
@@ -174,7 +184,8 @@ pub struct RecallView {
 }
 
 /// A released grant, or a cancelled request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Released {
     /// Whether a lock was held and is free now; a retry gets the same response.
     pub released: bool,
@@ -186,17 +197,22 @@ pub struct Released {
     pub depth: Option<u32>,
     /// How long it was held.
     pub held_for: Seconds,
+    /// Only from `POST /v1/release`: the released locks, if a lease had several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub locks: Vec<GrantedName>,
 }
 
 /// The results for many leases, in the order of the request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Many {
     /// One for each lease.
     pub results: Vec<ManyResult>,
 }
 
 /// The result for one of many leases. It has a `code` if the lease was refused.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct ManyResult {
     /// The lease.
     #[serde(with = "wire::text")]
@@ -231,7 +247,8 @@ pub struct ManyResult {
 }
 
 /// Whether a token belongs to a live grant.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct CheckAnswer {
     /// Whether it is.
     pub current: bool,
@@ -241,14 +258,16 @@ pub struct CheckAnswer {
 }
 
 /// The result of a recall.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct RecallAnswer {
     /// The number of holders that got the request.
     pub asked: usize,
 }
 
 /// The result of a break.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct BreakAnswer {
     /// The number of grants that were ended.
     pub broken: usize,
@@ -260,7 +279,8 @@ pub struct BreakAnswer {
 }
 
 /// A semaphore with a new size.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct ResizeAnswer {
     /// Its new size.
     #[schema(value_type = u32)]
@@ -271,6 +291,7 @@ pub struct ResizeAnswer {
 
 /// A holder of a lock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Holder {
     /// Its token.
     #[schema(value_type = u64)]
@@ -303,6 +324,7 @@ pub struct Holder {
 
 /// A holder with its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct LockHolder {
     /// The holder.
     #[serde(flatten)]
@@ -317,6 +339,7 @@ pub struct LockHolder {
 
 /// One lock. In a page of locks `queue` and `history` are empty.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct LockView {
     /// Its name.
     #[schema(value_type = String)]
@@ -364,6 +387,7 @@ pub struct LockView {
 
 /// A waiter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Waiter {
     /// Its position, 1 = next.
     pub position: usize,
@@ -408,6 +432,7 @@ pub struct Waiter {
 
 /// One past grant or wait.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct HistoryView {
     /// Its token; null if it only waited.
     #[schema(value_type = Option<u64>)]
@@ -438,10 +463,15 @@ pub struct HistoryView {
     /// The result, if it was a run of a scheduled job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run: Option<Run>,
+    /// The API key that acquired it. Absent in lists, and if the grant ended before format version 8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub key: Option<KeyName>,
 }
 
 /// A page of locks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Locks {
     /// The locks.
     pub locks: Vec<LockView>,

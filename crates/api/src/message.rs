@@ -5,6 +5,7 @@ use std::fmt;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize};
 use tenure_core::{Message, Topic};
+use typed_builder::TypedBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::code::names;
@@ -12,7 +13,8 @@ use crate::json::Json;
 use crate::wire;
 
 /// The response to `POST /v1/topics/{topic}`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Published {
     /// The number of listeners that got the message; null: it is not known.
     pub receivers: Option<usize>,
@@ -21,6 +23,7 @@ pub struct Published {
 /// `GET /v1/messages`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, IntoParams)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct MessagesQuery {
     /// A topic to listen to. The parameter may be repeated.
     #[param(value_type = Vec<String>)]
@@ -64,6 +67,7 @@ impl<'de> Visitor<'de> for Topics {
 
 /// `event: message` and `event: subscribe`, in the format of Redis clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct MessageEvent {
     /// The kind of event.
     #[serde(rename = "type")]
@@ -105,7 +109,8 @@ impl From<Message> for MessageEvent {
 }
 
 /// `event: recovered`: messages of these topics may be missing before this event.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct RecoveredEvent {
     /// The topics.
     #[serde(with = "wire::text_list")]

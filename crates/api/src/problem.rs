@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{LockName, Permits, RequestId, SessionId, Token};
+use typed_builder::TypedBuilder;
 use utoipa::ToSchema;
 
 use crate::code::{BadReason, Code};
@@ -12,6 +13,7 @@ use crate::wire;
 
 /// An error. Only `type`, `title`, `status` and `code` are always there; the others depend on the code.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Problem {
     /// `urn:tenure:` and the code.
     #[serde(rename = "type")]
@@ -130,7 +132,8 @@ pub struct Problem {
 }
 
 /// One owner in a deadlock. Names outside the key's prefixes are replaced by `hidden`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct CycleMember {
     /// The lock that this owner holds, or for which it is ahead in the queue.
     pub name: String,

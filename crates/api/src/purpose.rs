@@ -27,6 +27,7 @@ impl From<Purpose> for PurposeName {
 
 /// The result of one run of a scheduled job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Run {
     /// How it ended.
     pub outcome: RunOutcome,

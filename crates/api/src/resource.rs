@@ -6,6 +6,7 @@ use tenure_core::{
     BadText, Note, Prefix, Reason, Refusal, RequestId, RequestKey, Revision, RowAction, RowChange,
     RowKey, RowValue, SessionHandle, SessionId, TableName, Token, WallTime,
 };
+use typed_builder::TypedBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::change::ChangeEvent;
@@ -97,6 +98,7 @@ impl StatusName {
 /// `POST /v1/resources/{kind}/{id}/begin`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct BeginRequest {
     /// The operation.
     pub op: OperationName,
@@ -129,6 +131,20 @@ pub struct BeginRequest {
 }
 
 impl BeginRequest {
+    /// An operation that keeps the value and does not wait.
+    pub fn new(op: OperationName) -> Self {
+        BeginRequest {
+            op,
+            session: None,
+            value: None,
+            if_revision: None,
+            wait: None,
+            hold: None,
+            note: None,
+            request_id: None,
+        }
+    }
+
     /// The request for the rules.
     pub fn begin(
         &self,
@@ -166,6 +182,7 @@ fn value(json: Option<&Json>) -> Result<Option<RowValue>, Refusal> {
 /// `POST /v1/resources/{kind}/{id}/commit`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct CommitRequest {
     /// The owner's handle. The header `Tenure-Session` has the same effect.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -182,6 +199,11 @@ pub struct CommitRequest {
 }
 
 impl CommitRequest {
+    /// A commit with the value of the begin.
+    pub fn new(token: Token) -> Self {
+        CommitRequest { session: None, token, value: None }
+    }
+
     /// The request for the rules.
     pub fn settle(&self, session: SessionId) -> Result<resource::Settle, Refusal> {
         let (token, value) = (self.token, value(self.value.as_ref())?);
@@ -192,6 +214,7 @@ impl CommitRequest {
 /// `POST /v1/resources/{kind}/{id}/fail`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct FailRequest {
     /// The owner's handle. The header `Tenure-Session` has the same effect.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -212,6 +235,11 @@ pub struct FailRequest {
 }
 
 impl FailRequest {
+    /// A failure with the value of the begin.
+    pub fn new(token: Token, reason: Reason) -> Self {
+        FailRequest { session: None, token, reason, value: None }
+    }
+
     /// The request for the rules.
     pub fn settle(&self, session: SessionId) -> Result<resource::Settle, Refusal> {
         let (token, outcome) = (self.token, Outcome::Failed(self.reason.clone()));
@@ -221,6 +249,7 @@ impl FailRequest {
 
 /// An operation that has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct WorkSettled {
     /// The status of the resource after it.
     pub status: StatusName,
@@ -238,6 +267,7 @@ impl From<resource::Settled> for WorkSettled {
 /// `POST /v1/resources/{kind}/{id}/renew`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct RenewWorkRequest {
     /// The owner's handle. The header `Tenure-Session` has the same effect.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -252,8 +282,16 @@ pub struct RenewWorkRequest {
     pub note: Option<Note>,
 }
 
+impl RenewWorkRequest {
+    /// A renewal that keeps the note.
+    pub fn new(token: Token) -> Self {
+        RenewWorkRequest { session: None, token, note: None }
+    }
+}
+
 /// An operation that still belongs to its owner.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct WorkRenewed {
     /// How long the owner may rely on that, counted from when it sent the request.
     pub valid_for: Seconds,
@@ -262,6 +300,7 @@ pub struct WorkRenewed {
 /// `POST /v1/resources/{kind}/claim`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct ClaimRequest {
     /// The handle of the session that takes over. The header `Tenure-Session` has the same effect.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -281,7 +320,8 @@ pub struct ClaimRequest {
 }
 
 /// Operations that were taken over from dead owners.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Claimed {
     /// Each with its new token.
     pub resources: Vec<ResourceView>,
@@ -294,6 +334,7 @@ pub struct Claimed {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct ResourcesQuery {
     /// Only those with this status.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -319,7 +360,8 @@ pub struct ResourcesQuery {
 }
 
 /// A page of the kinds of resources.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct ResourceKinds {
     /// By name.
     pub kinds: Vec<ResourceKind>,
@@ -329,7 +371,8 @@ pub struct ResourceKinds {
 }
 
 /// A kind that has resources.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct ResourceKind {
     /// Its name.
     #[schema(value_type = String)]
@@ -340,7 +383,8 @@ pub struct ResourceKind {
 }
 
 /// A page of resources.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Resources {
     /// In order of their ids.
     pub resources: Vec<ResourceView>,
@@ -353,6 +397,7 @@ pub struct Resources {
 
 /// A resource, and the operation on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct ResourceView {
     /// Its kind.
     #[schema(value_type = String)]

@@ -5,6 +5,7 @@ use tenure_core::{
     Ids, Prefix, RequestId, RowAction, RowChange, RowKey, RowView, SessionId, TableName, TableView,
     Topic,
 };
+use typed_builder::TypedBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::change::ChangeEvent;
@@ -17,6 +18,7 @@ use crate::wire;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct PutRowQuery {
     /// The row's topic. The header `Tenure-Topic` has the same effect. Absent: the topic stays.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -28,7 +30,8 @@ pub struct PutRowQuery {
 }
 
 /// A row that was written or deleted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct RowWritten {
     /// Its revision. In quotation marks it is the `ETag`, and the value for `If-Match`.
     pub revision: u64,
@@ -38,6 +41,7 @@ pub struct RowWritten {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct RowsQuery {
     /// Only keys that begin with this.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -57,7 +61,8 @@ pub struct RowsQuery {
 }
 
 /// A page of rows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Rows {
     /// In order of their keys.
     pub rows: Vec<RowSeen>,
@@ -70,6 +75,7 @@ pub struct Rows {
 
 /// A row with its key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct RowSeen {
     /// Its key.
     #[schema(value_type = String)]
@@ -97,7 +103,8 @@ impl From<RowView> for RowSeen {
 }
 
 /// A page of keys.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct RowKeys {
     /// In order.
     #[schema(value_type = Vec<String>)]
@@ -113,6 +120,7 @@ pub struct RowKeys {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct TablesQuery {
     /// Only tables after this one: `next` of the previous page.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -124,7 +132,8 @@ pub struct TablesQuery {
 }
 
 /// A page of tables.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Tables {
     /// Always in the same order.
     pub tables: Vec<TableSeen>,
@@ -137,6 +146,7 @@ pub struct Tables {
 
 /// A table.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct TableSeen {
     /// Its name.
     #[schema(value_type = String)]
@@ -152,7 +162,8 @@ impl From<TableView> for TableSeen {
 }
 
 /// A table that exists.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct TableMade {
     /// Its name.
     #[schema(value_type = String)]
@@ -160,7 +171,8 @@ pub struct TableMade {
 }
 
 /// A deleted table.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct TableDropped {
     /// The number of deleted rows.
     pub deleted: usize,
@@ -169,6 +181,7 @@ pub struct TableDropped {
 /// `POST /v1/tables/{table}/ids`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct IdsRequest {
     /// The number of ids, 1 to 1,000,000; 1 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -181,6 +194,7 @@ pub struct IdsRequest {
 
 /// Ids that no other client gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct IdsTaken {
     /// The first id.
     pub id: u64,

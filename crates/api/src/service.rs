@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{KeyName, LockName, Prefix, Role};
+use typed_builder::TypedBuilder;
 use utoipa::ToSchema;
 
 use crate::seconds::Seconds;
@@ -11,7 +12,8 @@ use crate::wall::Timestamp;
 use crate::wire;
 
 /// `GET /`: what this server is, and where its interface is described.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Welcome {
     /// The name of the program.
     pub name: String,
@@ -26,7 +28,8 @@ pub struct Welcome {
 }
 
 /// `GET /v1`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Info {
     /// The key of this request.
     pub key: InfoKey,
@@ -57,7 +60,8 @@ pub struct Info {
 }
 
 /// The API key of a request.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct InfoKey {
     /// Its name.
     #[schema(value_type = String)]
@@ -109,6 +113,7 @@ impl From<RoleName> for Role {
 
 /// `GET /v1/stats`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct Stats {
     /// Locks by state.
     pub locks: LockCounts,
@@ -128,6 +133,7 @@ pub struct Stats {
 
 /// Locks by state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct LockCounts {
     /// With a holder.
     pub held: usize,
@@ -138,7 +144,8 @@ pub struct LockCounts {
 }
 
 /// Events per second.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Rates {
     /// Grants.
     pub grants: f64,
@@ -150,6 +157,7 @@ pub struct Rates {
 
 /// A lock with a queue.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct TopLock {
     /// Its name.
     #[schema(value_type = String)]
@@ -161,6 +169,7 @@ pub struct TopLock {
 /// `POST /v1/keys`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct KeyRequest {
     /// Its name, shown in history and logs.
     #[serde(with = "wire::text")]
@@ -192,8 +201,26 @@ pub struct KeyRequest {
     pub expires: Option<Seconds>,
 }
 
+impl KeyRequest {
+    /// A key for all names, without limits of its own.
+    pub fn new(name: KeyName, roles: Vec<RoleName>) -> Self {
+        KeyRequest {
+            name,
+            roles,
+            prefixes: Vec::new(),
+            max_ttl: None,
+            held: None,
+            waiting: None,
+            sessions: None,
+            requests_per_second: None,
+            expires: None,
+        }
+    }
+}
+
 /// A key with its secret, which is shown only once.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct KeySecret {
     /// The key's name.
     #[schema(value_type = String)]
@@ -203,7 +230,8 @@ pub struct KeySecret {
 }
 
 /// A key without its secret, for operators.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct KeyView {
     /// Its name.
     #[schema(value_type = String)]
@@ -240,7 +268,8 @@ pub struct KeyView {
 }
 
 /// `GET /v1/keys`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct KeyList {
     /// The keys made at run time, by name.
     pub keys: Vec<KeyView>,
@@ -249,10 +278,8 @@ pub struct KeyList {
 /// `POST /v1/keys/{name}/rotate`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
-// Generated clients use this name.
-#[schema(as = RotateRequest)]
 #[non_exhaustive]
-pub struct KeyRotation {
+pub struct RotateRequest {
     /// How long the old secret stays valid; not at all if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overlap: Option<Seconds>,
@@ -261,18 +288,10 @@ pub struct KeyRotation {
     pub expires: Option<Seconds>,
 }
 
-/// A [`KeyRotation`] without `expires`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct RotateRequest {
-    /// How long the old secret stays valid; not at all if absent.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub overlap: Option<Seconds>,
-}
-
 /// `POST /v1/drain`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct DrainRequest {
     /// How long holders may still renew; the configured time if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -280,7 +299,8 @@ pub struct DrainRequest {
 }
 
 /// The result of the beginning shutdown.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct DrainAnswer {
     /// The number of waiters that must send their requests again; they keep their places.
     pub waiters_moved: usize,
@@ -290,7 +310,8 @@ pub struct DrainAnswer {
 }
 
 /// The members and the leader of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Cluster {
     /// The cluster's id; null for a single node.
     pub cluster: Option<String>,
@@ -303,11 +324,30 @@ pub struct Cluster {
     pub changing: bool,
     /// The nodes.
     pub members: Vec<Member>,
+    /// Only from `GET /v1/cluster`: the format version of the log or database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format_version: Option<u64>,
+    /// Only from `GET /v1/cluster`: the members that the responding node has reached since it started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub versions: Option<Vec<MemberVersion>>,
+}
+
+impl Cluster {
+    /// The version of a node, if it is known.
+    pub fn version_of(&self, id: u64) -> Option<&MemberVersion> {
+        self.versions.iter().flatten().find(|version| version.id == id)
+    }
+
+    /// Whether the program of a node does not know the format version of the cluster.
+    pub fn is_too_old(&self, id: u64) -> bool {
+        self.version_of(id).is_some_and(|node| Some(node.format_version_max) < self.format_version)
+    }
 }
 
 /// `POST /v1/cluster/members`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct AddMemberRequest {
     /// An unused id, or that of a member that has lost its data and runs at the same address with an empty directory.
     pub id: u64,
@@ -315,9 +355,17 @@ pub struct AddMemberRequest {
     pub peer: String,
 }
 
+impl AddMemberRequest {
+    /// A node with its address.
+    pub fn new(id: u64, peer: String) -> Self {
+        AddMemberRequest { id, peer }
+    }
+}
+
 /// `POST /v1/cluster/transfer`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct TransferRequest {
     /// The new leader; absent: the most up-to-date node that responds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -325,7 +373,8 @@ pub struct TransferRequest {
 }
 
 /// One node of a cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Member {
     /// Its id.
     pub id: u64,
@@ -340,4 +389,18 @@ pub struct Member {
     pub lag: Option<u64>,
     /// The time since it last responded; null if it is not known.
     pub last_seen: Option<Seconds>,
+}
+
+/// The program of a node, as of the last contact with it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
+pub struct MemberVersion {
+    /// The node.
+    pub id: u64,
+    /// Version and commit, such as `0.1.0+72b4a299`; null if the program does not report it.
+    pub version: Option<String>,
+    /// The highest format version that it knows. If that of the cluster is higher, the node cannot follow.
+    pub format_version_max: u64,
+    /// The highest format version to which it lets the data rise.
+    pub format_version_allowed: u64,
 }

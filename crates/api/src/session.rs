@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use tenure_core::{
     KeyName, LockName, Note, Reason, RequestId, SessionEnd, SessionHandle, SessionId, Token,
 };
+use typed_builder::TypedBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::change::{LostEvent, RecalledEvent};
@@ -14,6 +15,7 @@ use crate::wire;
 /// `POST /v1/sessions`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct OpenSessionRequest {
     /// How long it lives without a keep-alive, 100 ms to 366 days; 15 s if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -30,6 +32,7 @@ pub struct OpenSessionRequest {
 
 /// An open session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct SessionOpened {
     /// Its public id.
     #[serde(with = "wire::text")]
@@ -45,11 +48,15 @@ pub struct SessionOpened {
     pub valid_for: Seconds,
     /// The time left.
     pub expires_in: Seconds,
+    /// The `after` of its first wait.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cursor: Option<String>,
 }
 
 /// `POST /v1/sessions/{id}/keepalive`; the handle may be in the header `Tenure-Session` instead.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct KeepAliveRequest {
     /// The session's handle.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -59,6 +66,7 @@ pub struct KeepAliveRequest {
 
 /// A session that was kept alive.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct KeptAlive {
     /// How long it lives without another keep-alive.
     pub ttl: Seconds,
@@ -70,11 +78,15 @@ pub struct KeptAlive {
     pub lost: Vec<LostEvent>,
     /// The grants that an operator requests to release.
     pub recalled: Vec<RecalledEvent>,
+    /// Whether the client should send a comparison now.
+    #[serde(default)]
+    pub compare: bool,
 }
 
 /// `POST /v1/sessions/{id}/end`: by the session itself, or by an operator with a reason.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct EndSessionRequest {
     /// The session's own handle.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -88,6 +100,7 @@ pub struct EndSessionRequest {
 
 /// A session that is over.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct SessionEnded {
     /// The number of released grants.
     pub released: usize,
@@ -99,6 +112,7 @@ pub struct SessionEnded {
 
 /// A session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct SessionView {
     /// Its id.
     #[serde(with = "wire::text")]
@@ -135,6 +149,7 @@ pub struct SessionView {
 
 /// One grant of a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct HeldGrant {
     /// The lock.
     #[schema(value_type = String)]
@@ -144,8 +159,16 @@ pub struct HeldGrant {
     pub token: Token,
 }
 
+impl HeldGrant {
+    /// The grant of a lock.
+    pub fn new(name: LockName, token: Token) -> Self {
+        HeldGrant { name, token }
+    }
+}
+
 /// A page of sessions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Sessions {
     /// The sessions, by id.
     pub sessions: Vec<SessionView>,
@@ -161,6 +184,7 @@ pub struct Sessions {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct SessionsQuery {
     /// Only sessions after this one.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]

@@ -2,33 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{LockName, SessionHandle};
+use typed_builder::TypedBuilder;
 use utoipa::ToSchema;
 
 use crate::change::{LostEvent, RecalledEvent};
 use crate::lock::{AcquireRequest, Grant};
 use crate::problem::Problem;
 use crate::seconds::Seconds;
-use crate::session::SessionOpened;
 use crate::wire;
-
-/// A new session, and where its updates begin.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
-pub struct SessionStart {
-    /// The session.
-    #[serde(flatten)]
-    pub opened: SessionOpened,
-    /// The `after` of its first wait; absent if the server does not have that route.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cursor: Option<String>,
-}
-
-impl SessionStart {
-    /// A session whose updates begin after `cursor`.
-    pub fn new(opened: SessionOpened, cursor: String) -> Self {
-        SessionStart { opened, cursor: Some(cursor) }
-    }
-}
 
 /// `POST /v1/sessions/{id}/acquire`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -137,7 +118,7 @@ pub struct SessionUpdates {
 }
 
 /// An owner that no longer waits for a lock.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
 #[non_exhaustive]
 pub struct ChangedWait {
     /// The lock.
@@ -145,11 +126,4 @@ pub struct ChangedWait {
     pub name: LockName,
     /// The `owner` of the request, or else the session's id.
     pub owner: String,
-}
-
-impl ChangedWait {
-    /// The wait of an owner for a lock.
-    pub fn new(name: LockName, owner: String) -> Self {
-        ChangedWait { name, owner }
-    }
 }

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{KeyName, LockName, Note, Owner, Prefix, Reason, SessionId, Token};
+use typed_builder::TypedBuilder;
 use utoipa::{IntoParams, ToSchema};
 
 use crate::change::ActionName;
@@ -15,6 +16,7 @@ use crate::wire;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct TimelineQuery {
     /// Only names that begin with this.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -39,7 +41,8 @@ pub struct TimelineQuery {
 }
 
 /// Grants and waits in a range of time.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Timeline {
     /// The start of the range.
     pub from: Timestamp,
@@ -58,7 +61,8 @@ pub struct Timeline {
 }
 
 /// What happened to one lock.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Lane {
     /// The lock.
     #[schema(value_type = String)]
@@ -76,7 +80,8 @@ pub struct Lane {
 }
 
 /// A grant or a wait. It can begin before the range, and end after it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Span {
     /// Whether it is a grant or a wait.
     pub kind: SpanKind,
@@ -137,7 +142,8 @@ names! {
 }
 
 /// A recall, a resize, or the end of a delay.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct LaneAction {
     /// When the operator acted.
     pub at: Timestamp,
@@ -154,7 +160,8 @@ pub struct LaneAction {
 }
 
 /// Figures for each of 60 equal steps of the range. Candidates of elections do not count as waiters.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct Activity {
     /// The length of a step.
     pub step: Seconds,

@@ -79,6 +79,7 @@ impl From<HistoryEntry> for HistoryView {
             at: Timestamp(entry.at).to_string(),
             by: entry.by,
             why: entry.why,
+            key: entry.key,
         }
     }
 }

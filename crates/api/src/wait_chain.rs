@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 use tenure_core::{HolderWait, LockName, Note, Owner, SessionId, WaitLink};
+use typed_builder::TypedBuilder;
 use utoipa::ToSchema;
 
 use crate::code::names;
@@ -9,14 +10,16 @@ use crate::lock::LockHolder;
 use crate::wire;
 
 /// `GET /v1/wait_chains/{name}`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct WaitChain {
     /// A tree: each step is followed by those that it waits for.
     pub steps: Vec<ChainStep>,
 }
 
 /// A lock with one of its holders.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema, TypedBuilder)]
+#[non_exhaustive]
 pub struct ChainStep {
     /// 0 for the requested lock, 1 for those that its holders wait for, and so on.
     pub depth: usize,
@@ -37,6 +40,7 @@ pub struct ChainStep {
 
 /// A request through which a holder waits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
 pub struct ChainWaiter {
     /// What it has to do with the holder.
     pub link: LinkName,

@@ -31,12 +31,6 @@ fn document() -> utoipa::openapi::OpenApi {
     let components = document.components.get_or_insert_default();
     let bearer = SecurityScheme::Http(Http::new(HttpAuthScheme::Bearer));
     components.add_security_scheme("key", bearer);
-    if let Some(RefOr::T(Schema::Object(past))) = components.schemas.get_mut("HistoryView") {
-        // `LockDetails` adds it. The schema keeps its name, which generated clients use.
-        let about = "The API key that acquired it. Absent in lists, and before format version 8.";
-        let key = ObjectBuilder::new().schema_type(Type::String).description(Some(about));
-        past.properties.insert("key".to_owned(), Schema::from(key).into());
-    }
     components.schemas.values_mut().for_each(describe_fields);
     for path in document.paths.paths.values_mut() {
         let operations = [&mut path.get, &mut path.put, &mut path.post, &mut path.delete];

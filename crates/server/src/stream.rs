@@ -216,7 +216,7 @@ impl<S: EventSource> Reader<S> {
             }
             Event::Resync(at) => {
                 self.events.app.metrics.feed_resync();
-                let compacted = ResyncEvent { reason: "compacted".to_owned() };
+                let compacted = ResyncEvent::builder().reason("compacted".to_owned()).build();
                 self.events.push("resync", &at, &compacted);
                 self.at = at;
             }
@@ -229,7 +229,7 @@ impl<S: EventSource> Reader<S> {
     }
 
     fn end(&mut self, reason: EndReason) {
-        self.events.push("end", &self.at, &EndEvent { reason });
+        self.events.push("end", &self.at, &EndEvent::builder().reason(reason).build());
         self.state = StreamState::Ended;
     }
 }

@@ -111,15 +111,15 @@ impl Service {
                     lanes.insert(lock.name.clone(), LaneBuilder::new(lock, read_at, range));
                 }
             }
-            Ok(Timeline {
-                from: range.from.into(),
-                to: range.to.into(),
-                lanes: self.fill_lanes(identity, lanes, range).await,
-                now: self.date().into(),
-                changes_since: self.backend.changes_since().into(),
-                more,
-                activity: activity.finish(),
-            })
+            Ok(Timeline::builder()
+                .from(range.from.into())
+                .to(range.to.into())
+                .lanes(self.fill_lanes(identity, lanes, range).await)
+                .now(self.date().into())
+                .changes_since(self.backend.changes_since().into())
+                .more(more)
+                .activity(activity.finish())
+                .build())
         })
     }
 

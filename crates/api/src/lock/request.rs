@@ -5,6 +5,7 @@ use super::*;
 /// `POST /v1/locks/{name}/acquire` (the name is in the path) and `POST /v1/acquire` (`name` or `locks`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct AcquireRequest {
     /// The lock, unless it is in the path or there are `locks`.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -71,6 +72,7 @@ pub struct AcquireRequest {
 /// One lock of a list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct Wanted {
     /// Its name.
     #[serde(with = "wire::text")]
@@ -87,9 +89,17 @@ pub struct Wanted {
     pub weight: Option<u32>,
 }
 
+impl Wanted {
+    /// An exclusive lock.
+    pub fn new(name: LockName) -> Self {
+        Wanted { name, mode: None, permits: None, weight: None }
+    }
+}
+
 /// `POST …/renew`: `lease`; without a lock in the path also `leases` or `session`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct RenewRequest {
     /// If given, the lease must belong to this lock.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -120,6 +130,7 @@ pub struct RenewRequest {
 /// `leases` or `session`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct ReleaseRequest {
     /// With a lease: the lock to which it must belong. With a request id: the lock that the request was for.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]
@@ -150,6 +161,7 @@ pub struct ReleaseRequest {
 /// `POST …/convert`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct ConvertRequest {
     /// The grant's lease.
     #[serde(with = "wire::text")]
@@ -165,18 +177,34 @@ pub struct ConvertRequest {
     pub hold: Option<Seconds>,
 }
 
+impl ConvertRequest {
+    /// A conversion that does not wait.
+    pub fn new(lease: Lease, mode: Mode) -> Self {
+        ConvertRequest { lease, mode, wait: None, hold: None }
+    }
+}
+
 /// `POST …/check`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct CheckRequest {
     /// The token to check.
     #[schema(value_type = u64)]
     pub token: Token,
 }
 
+impl CheckRequest {
+    /// The check of a token.
+    pub fn new(token: Token) -> Self {
+        CheckRequest { token }
+    }
+}
+
 /// `POST …/find`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct FindRequest {
     /// The ID of an acquire or hand-over that this API key has sent for this one lock, without a session.
     #[serde(with = "wire::text")]
@@ -184,9 +212,17 @@ pub struct FindRequest {
     pub request_id: RequestId,
 }
 
+impl FindRequest {
+    /// The search for the grant of a request.
+    pub fn new(request_id: RequestId) -> Self {
+        FindRequest { request_id }
+    }
+}
+
 /// `POST …/hand_over`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct HandOverRequest {
     /// The old lease.
     #[serde(with = "wire::text")]
@@ -206,9 +242,17 @@ pub struct HandOverRequest {
     pub request_id: Option<RequestId>,
 }
 
+impl HandOverRequest {
+    /// A hand-over that keeps the session or TTL.
+    pub fn new(lease: Lease) -> Self {
+        HandOverRequest { lease, session: None, ttl: None, request_id: None }
+    }
+}
+
 /// `POST …/release_with_delay`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct ReleaseWithDelayRequest {
     /// The lease.
     #[serde(with = "wire::text")]
@@ -218,9 +262,17 @@ pub struct ReleaseWithDelayRequest {
     pub delay: Seconds,
 }
 
+impl ReleaseWithDelayRequest {
+    /// A release after which the lock stays unavailable.
+    pub fn new(lease: Lease, delay: Seconds) -> Self {
+        ReleaseWithDelayRequest { lease, delay }
+    }
+}
+
 /// `POST …/recall`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct RecallRequest {
     /// The time within which the holder should release the lock.
     pub within: Seconds,
@@ -234,9 +286,17 @@ pub struct RecallRequest {
     pub token: Option<Token>,
 }
 
+impl RecallRequest {
+    /// A recall of all holders.
+    pub fn new(within: Seconds, reason: Reason) -> Self {
+        RecallRequest { within, reason, token: None }
+    }
+}
+
 /// `POST …/break`: `token`, `any` for any holder, or `delay`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct BreakRequest {
     /// The reason.
     #[serde(with = "wire::text")]
@@ -254,18 +314,34 @@ pub struct BreakRequest {
     pub delay: Option<bool>,
 }
 
+impl BreakRequest {
+    /// A break that still needs `token`, `any` or `delay`.
+    pub fn new(reason: Reason) -> Self {
+        BreakRequest { reason, token: None, any: None, delay: None }
+    }
+}
+
 /// `POST …/resize`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
+#[non_exhaustive]
 pub struct ResizeRequest {
     /// The new size, 1 to 2³¹.
     pub permits: u32,
+}
+
+impl ResizeRequest {
+    /// A change to this size.
+    pub fn new(permits: u32) -> Self {
+        ResizeRequest { permits }
+    }
 }
 
 /// `GET /v1/locks`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
+#[non_exhaustive]
 pub struct LocksQuery {
     /// Only names that begin with this.
     #[serde(default, skip_serializing_if = "Option::is_none", with = "wire::text_option")]

@@ -4,43 +4,24 @@ use std::time::Duration;
 
 use serde_json::{Value, from_str, json, to_value};
 use tenure_api::{
-    AcquireRequest, ActionName, ChangeEvent, Code, Grant, KeepAliveRequest, KeyRequest, Mode,
-    Problem, ReleaseRequest, Seconds,
+    AcquireRequest, ActionName, ChangeEvent, Code, Grant, KeepAliveRequest, KeyRequest, Problem,
+    ReleaseRequest, Seconds,
 };
-use tenure_core::{Lease, LockName, Owner, RequestId, Token};
+
+fn grant_json() -> Value {
+    json!({"name": "billing/42", "acquired": true, "token": 4711, "lease": "7".repeat(32), "mode": "exclusive",
+        "owner": "o-81", "session": null, "request_id": "4f0c4f0c", "ttl": 30, "valid_for": 29.7,
+        "expires_in": 30, "waited": 1.25, "since_request": 0})
+}
 
 fn grant() -> Grant {
-    Grant {
-        name: Some(LockName::new("billing/42").expect("is one")),
-        acquired: true,
-        token: Some(Token::new(4711)),
-        lease: Some(Lease::from_random([7; 32])),
-        mode: Some(Mode::Exclusive),
-        permits: None,
-        weight: None,
-        locks: None,
-        owner: Owner::new("o-81").expect("is one"),
-        session: None,
-        request_id: RequestId::new("4f0c4f0c").expect("is one"),
-        ttl: Seconds::from_secs(30),
-        valid_for: Seconds(Duration::from_millis(29_700)),
-        expires_in: Seconds::from_secs(30),
-        waited: Seconds(Duration::from_millis(1250)),
-        since_request: Seconds::ZERO,
-        depth: None,
-        repeated: false,
-    }
+    serde_json::from_value(grant_json()).expect("it is a grant")
 }
 
 #[test]
 fn a_grant_has_the_documented_members() {
-    let lease = "7".repeat(32);
-    assert_eq!(
-        to_value(grant()).unwrap(),
-        json!({"name": "billing/42", "acquired": true, "token": 4711, "lease": lease, "mode": "exclusive",
-            "owner": "o-81", "session": null, "request_id": "4f0c4f0c", "ttl": 30, "valid_for": 29.7,
-            "expires_in": 30, "waited": 1.25, "since_request": 0})
-    );
+    assert_eq!(grant().valid_for, Seconds(Duration::from_millis(29_700)));
+    assert_eq!(to_value(grant()).unwrap(), grant_json());
 }
 
 #[test]
@@ -90,7 +71,8 @@ fn a_rejected_secret_is_not_in_the_error() {
 
 #[test]
 fn unset_fields_are_not_serialized() {
-    let request = AcquireRequest { ttl: Some(Seconds::from_secs(30)), ..AcquireRequest::default() };
+    let mut request = AcquireRequest::default();
+    request.ttl = Some(Seconds::from_secs(30));
     assert_eq!(to_value(request).unwrap(), json!({"ttl": 30}));
     let key: KeyRequest = from_str(r#"{"name":"ci","roles":["lock"],"prefixes":["ci/"]}"#).unwrap();
     assert_eq!(

@@ -30,13 +30,9 @@ pub(super) async fn acquire(app: &App, caller: &Identity, wanted: &GetLock) -> A
         let wait = wait_left.min(limits::WAIT_MAX);
         wait_left -= wait;
         let hash = token.hash();
-        let request = AcquireRequest {
-            name: Some(wanted.name.clone()),
-            ttl: Some(Seconds(wanted.lifetime)),
-            wait: Some(Seconds(wait)),
-            owner: Some(owner::of_token(&hash)),
-            ..AcquireRequest::default()
-        };
+        let mut request = AcquireRequest::default();
+        (request.name, request.owner) = (Some(wanted.name.clone()), Some(owner::of_token(&hash)));
+        (request.ttl, request.wait) = (Some(Seconds(wanted.lifetime)), Some(Seconds(wait)));
         let record = match app.settings.doubledutch.status_tokens {
             true => LeaseRecord::Plain(token),
             false => LeaseRecord::Hashed(hash),
@@ -78,7 +74,8 @@ async fn is_renewed(
     record: LeaseRecord,
 ) -> bool {
     let mut release = ReleaseOnDrop::new(&*app.backend, caller.caller(), record);
-    let request = RenewRequest { lease: Some(*token), ..RenewRequest::default() };
+    let mut request = RenewRequest::default();
+    request.lease = Some(*token);
     let renewed = app.service.renew_lock(caller, wanted.name.clone(), request).await;
     if renewed.is_ok() {
         release.disarm();

@@ -62,11 +62,11 @@ impl Rates {
             sum.expiries += f64::from(counts.expiries);
         }
         let seconds = whole as f64;
-        tenure_api::Rates {
-            grants: sum.grants / seconds,
-            releases: sum.releases / seconds,
-            expiries: sum.expiries / seconds,
-        }
+        tenure_api::Rates::builder()
+            .grants(sum.grants / seconds)
+            .releases(sum.releases / seconds)
+            .expiries(sum.expiries / seconds)
+            .build()
     }
 }
 

@@ -47,12 +47,12 @@ pub(super) async fn changes(call: Call) -> Result<Response, Error> {
         (status = "default", body = Problem))
 )]
 pub(super) async fn of_table(call: Call) -> Result<Response, Error> {
-    let query: ChangesQuery = call.query()?;
+    let mut query: ChangesQuery = call.query()?;
     if query.table.is_some() {
         return Err(Error::exclusive("table", "the table in the path"));
     }
-    let table = Some(table_name(&call)?);
-    read(call, ChangesQuery { table, ..query }).await
+    query.table = Some(table_name(&call)?);
+    read(call, query).await
 }
 
 async fn read(call: Call, query: ChangesQuery) -> Result<Response, Error> {
@@ -95,18 +95,14 @@ fn filter(query: &ChangesQuery, caller: &Identity) -> Result<ChangeFilter, Error
     if let Some(table) = &query.table {
         visible_prefixes(caller, &format!("{table}/{prefix}"))?;
     }
-    let rows = || RowFilter {
-        table: query.table.clone(),
-        keys: prefix.clone(),
-        topic: query.topic.clone(),
-        previous: query.previous.unwrap_or(false),
-        ..RowFilter::default()
-    };
-    Ok(ChangeFilter {
-        rows: kinds.contains(&"row").then(rows),
-        resources: kinds.contains(&"resource").then(|| ResourceFilter::of_names(&prefix)),
-        locks: kinds.contains(&"lock").then_some(prefix),
-    })
+    let mut rows = RowFilter::default();
+    (rows.table, rows.topic) = (query.table.clone(), query.topic.clone());
+    (rows.keys, rows.previous) = (prefix.clone(), query.previous.unwrap_or(false));
+    let mut filter = ChangeFilter::default();
+    filter.rows = kinds.contains(&"row").then_some(rows);
+    filter.resources = kinds.contains(&"resource").then(|| ResourceFilter::of_names(&prefix));
+    filter.locks = kinds.contains(&"lock").then_some(prefix);
+    Ok(filter)
 }
 
 /// Where a reader begins: `?after=`, or the later position in the header that browsers send when they reconnect.
@@ -160,7 +156,8 @@ async fn poll(
 ) -> Result<Response, Error> {
     let hold = if changes.is_reading() { hold.max(READ_MIN) } else { hold };
     let until = Instant::now() + hold;
-    let mut answer = Changes { changes: Vec::new(), cursor: from.to_string(), resync: false };
+    let mut answer =
+        Changes::builder().changes(Vec::new()).cursor(from.to_string()).resync(false).build();
     while answer.changes.is_empty() && !answer.resync {
         let event = tokio::select! {
             biased;
@@ -197,7 +194,9 @@ fn add_page(batch: Vec<(Cursor, Change)>, source: &WantedChanges, answer: &mut C
     for (at, change) in batch {
         let cursor = at.to_string();
         if let Some(change) = source.event(&change) {
-            answer.changes.push(ChangesSeen { cursor: cursor.clone(), change });
+            answer
+                .changes
+                .push(ChangesSeen::builder().cursor(cursor.clone()).change(change).build());
         }
         answer.cursor = cursor;
         if answer.changes.len() >= limits::PAGE_MAX && answer.cursor != from {

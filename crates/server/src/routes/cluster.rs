@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use axum::response::Response;
 use tenure_api::{
-    AddMemberRequest, BadReason, Cluster, ClusterStatus, Code, Member, MemberVersion, Problem,
-    Seconds, TransferRequest,
+    AddMemberRequest, BadReason, Cluster, Code, Member, MemberVersion, Problem, Seconds,
+    TransferRequest,
 };
 use tenure_core::{Role, Unready};
 use tenure_log::{ChangeError, ClusterChange, Log, Report};
@@ -19,14 +19,15 @@ use crate::error::Error;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The nodes and their versions; a single node leads itself.
-#[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, body = ClusterStatus), (status = "default", body = Problem)))]
+#[utoipa::path(get, path = "/v1/cluster", tag = "cluster", responses((status = 200, body = Cluster), (status = "default", body = Problem)))]
 pub(super) async fn show(call: Call) -> Result<Response, Error> {
     call.caller(Role::Read)?.must_cover_all()?;
     call.no_query()?;
-    let cluster = members(&call).await?;
-    let versions =
-        cluster.members.iter().filter_map(|member| version_of(&call, member.id)).collect();
-    call.ok(&ClusterStatus::new(cluster, call.service().format_version().get(), versions))
+    let mut cluster = members(&call).await?;
+    let versions = cluster.members.iter().filter_map(|member| version_of(&call, member.id));
+    cluster.versions = Some(versions.collect());
+    cluster.format_version = Some(call.service().format_version().get());
+    call.ok(&cluster)
 }
 
 fn version_of(call: &Call, id: u64) -> Option<MemberVersion> {
@@ -35,7 +36,14 @@ fn version_of(call: &Call, id: u64) -> Option<MemberVersion> {
         // A database does not rise by itself.
         None => (build_info::program(), call.service().format_version()),
     };
-    Some(MemberVersion::new(id, program.version, program.format_max.get(), allowed.get()))
+    Some(
+        MemberVersion::builder()
+            .id(id)
+            .version(program.version)
+            .format_version_max(program.format_max.get())
+            .format_version_allowed(allowed.get())
+            .build(),
+    )
 }
 
 async fn members(call: &Call) -> Result<Cluster, Error> {
@@ -48,42 +56,48 @@ async fn members(call: &Call) -> Result<Cluster, Error> {
 }
 
 fn of_report(report: Report) -> Cluster {
-    let members = report.members.into_iter().map(|member| Member {
-        id: member.id,
-        peer: Some(member.peer),
-        role: member.role.as_str().to_owned(),
-        matched: member.matched,
-        lag: member.lag,
-        last_seen: member.silent_for.map(Seconds),
+    let members = report.members.into_iter().map(|member| {
+        Member::builder()
+            .id(member.id)
+            .peer(Some(member.peer))
+            .role(member.role.as_str().to_owned())
+            .matched(member.matched)
+            .lag(member.lag)
+            .last_seen(member.silent_for.map(Seconds))
+            .build()
     });
-    Cluster {
-        cluster: report.cluster.map(|cluster| format!("{cluster:016x}")),
-        leader: report.leader,
-        term: report.term,
-        changing: report.changing,
-        members: members.collect(),
-    }
+    Cluster::builder()
+        .cluster(report.cluster.map(|cluster| format!("{cluster:016x}")))
+        .leader(report.leader)
+        .term(report.term)
+        .changing(report.changing)
+        .members(members.collect())
+        .format_version(None)
+        .versions(None)
+        .build()
 }
 
 fn of_one(call: &Call) -> Cluster {
     let status = call.app.backend.status();
     // Over a database no server leads.
     let leads = status.store.is_none();
-    let itself = Member {
-        id: status.node,
-        peer: None,
-        role: if leads { "leader" } else { "server" }.to_owned(),
-        matched: None,
-        lag: Some(0),
-        last_seen: Some(Seconds::ZERO),
-    };
-    Cluster {
-        cluster: None,
-        leader: Some(status.node).filter(|_| leads && status.ready),
-        term: status.term,
-        changing: false,
-        members: vec![itself],
-    }
+    let itself = Member::builder()
+        .id(status.node)
+        .peer(None)
+        .role(if leads { "leader" } else { "server" }.to_owned())
+        .matched(None)
+        .lag(Some(0))
+        .last_seen(Some(Seconds::ZERO))
+        .build();
+    Cluster::builder()
+        .cluster(None)
+        .leader(Some(status.node).filter(|_| leads && status.ready))
+        .term(status.term)
+        .changing(false)
+        .members(vec![itself])
+        .format_version(None)
+        .versions(None)
+        .build()
 }
 
 /// Adds a running node without data. The response is sent when the node has a vote.
@@ -93,7 +107,7 @@ fn of_one(call: &Call) -> Cluster {
 )]
 pub(super) async fn add_member(mut call: Call) -> Result<Response, Error> {
     let by = operator(&call)?;
-    let AddMemberRequest { id, peer } = call.read().await?;
+    let AddMemberRequest { id, peer, .. } = call.read().await?;
     change(&call, ClusterChange::Add { id, peer }, "peer", &by).await
 }
 
@@ -116,7 +130,7 @@ pub(super) async fn remove_member(call: Call) -> Result<Response, Error> {
 )]
 pub(super) async fn transfer(mut call: Call) -> Result<Response, Error> {
     let by = operator(&call)?;
-    let TransferRequest { to } = call.read().await?;
+    let TransferRequest { to, .. } = call.read().await?;
     change(&call, ClusterChange::TransferLeadership { to }, "to", &by).await
 }
 

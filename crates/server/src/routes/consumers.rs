@@ -57,7 +57,7 @@ pub(super) async fn delete(call: Call) -> Result<Response, Error> {
     let condition = tables::condition(&call.parts.headers)?;
     let id = call.request_id(None)?;
     let deleted = call.service().delete_consumer(&caller, name, condition, id).await?;
-    call.ok(&RowWritten { revision: deleted.revision.0 })
+    call.ok(&RowWritten::builder().revision(deleted.revision.0).build())
 }
 
 /// A page of consumers, and how far each is behind.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use axum::response::Response;
 use sha2::{Digest, Sha256};
 use tenure_api::{
-    BadReason, Code, KeyList, KeyRequest, KeyRotation, KeySecret, KeyView, Problem, RoleName,
+    BadReason, Code, KeyList, KeyRequest, KeySecret, KeyView, Problem, RoleName, RotateRequest,
     Seconds,
 };
 use tenure_core::{
@@ -28,7 +28,7 @@ pub(super) async fn list(call: Call) -> Result<Response, Error> {
     call.no_query()?;
     let keys = call.app.backend.keys().await?;
     let mine = keys.into_iter().filter(|key| governs(&caller, &key.prefixes).is_ok());
-    call.ok(&KeyList { keys: mine.map(view).collect() })
+    call.ok(&KeyList::builder().keys(mine.map(view).collect()).build())
 }
 
 /// Makes a key and shows its secret, this once.
@@ -76,7 +76,7 @@ pub(super) async fn make(mut call: Call) -> Result<Response, Error> {
     if let Some(warning) = warning {
         tracing::warn!(event = "configuration_warning", warning);
     }
-    Ok(call.created(&KeySecret { name, key: secret }))
+    Ok(call.created(&KeySecret::builder().name(name).key(secret).build()))
 }
 
 fn record(caller: &Identity, request: KeyRequest, secret: &str) -> Result<KeyRecord, Error> {
@@ -133,11 +133,11 @@ pub(super) async fn remove(call: Call) -> Result<Response, Error> {
 /// Gives a key a new secret; the old one stays valid for the overlap. Only `expires` changes when the key expires.
 #[utoipa::path(
     post, path = "/v1/keys/{name}/rotate", tag = "keys", params(("name" = String, Path, description = "The key")),
-    request_body = KeyRotation, responses((status = 201, body = KeySecret), (status = "default", body = Problem))
+    request_body = RotateRequest, responses((status = 201, body = KeySecret), (status = "default", body = Problem))
 )]
 pub(super) async fn rotate(mut call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Operator)?;
-    let request: KeyRotation = call.read().await?;
+    let request: RotateRequest = call.read().await?;
     let overlap = duration_within("overlap", request.overlap, Duration::ZERO, limits::TTL_MAX)?;
     let expires = duration_within("expires", request.expires, limits::TTL_MIN, limits::TTL_MAX)?;
     let stored = call.app.backend.keys().await?;
@@ -151,7 +151,7 @@ pub(super) async fn rotate(mut call: Call) -> Result<Response, Error> {
     let by = caller.name.clone();
     put(&call, &caller, KeyRecord { sha256: hash(&secret), old, expires_in, by, ..key }).await?;
     tracing::info!(event = "key_rotated", key = %name, by = %caller.name);
-    Ok(call.created(&KeySecret { name, key: secret }))
+    Ok(call.created(&KeySecret::builder().name(name).key(secret).build()))
 }
 
 async fn put(call: &Call, caller: &Identity, record: KeyRecord) -> Result<(), Error> {
@@ -221,19 +221,19 @@ fn governs(caller: &Identity, prefixes: &[Prefix]) -> Result<(), Forbidden> {
 }
 
 fn view(key: KeyRecord) -> KeyView {
-    KeyView {
-        name: key.name,
-        roles: key.roles.into_iter().map(RoleName::from).collect(),
-        prefixes: key.prefixes,
-        max_ttl: key.ttl_max.map(Seconds),
-        held: key.quota.held_max,
-        waiting: key.quota.waiting_max,
-        sessions: key.quota.sessions_max,
-        requests_per_second: key.requests_per_second,
-        expires_in: key.expires_in.map(Seconds),
-        old_secret_expires_in: key.old.map(|old| Seconds(old.good_for)),
-        by: key.by,
-    }
+    KeyView::builder()
+        .name(key.name)
+        .roles(key.roles.into_iter().map(RoleName::from).collect())
+        .prefixes(key.prefixes)
+        .max_ttl(key.ttl_max.map(Seconds))
+        .held(key.quota.held_max)
+        .waiting(key.quota.waiting_max)
+        .sessions(key.quota.sessions_max)
+        .requests_per_second(key.requests_per_second)
+        .expires_in(key.expires_in.map(Seconds))
+        .old_secret_expires_in(key.old.map(|old| Seconds(old.good_for)))
+        .by(key.by)
+        .build()
 }
 
 fn secret() -> Result<String, Error> {

@@ -3,8 +3,8 @@
 use axum::response::Response;
 use tenure_api::{
     AcquireRequest, BadReason, CheckAnswer, CheckRequest, ConvertRequest, FindRequest, Grant,
-    GrantRelease, GrantRenewal, HandOverRequest, LockView, Locks, LocksQuery, Problem,
-    ReleaseRequest, ReleaseWithDelayRequest, Released, RenewRequest,
+    HandOverRequest, LockView, Locks, LocksQuery, Problem, ReleaseRequest, ReleaseWithDelayRequest,
+    Released, RenewRequest, Renewed,
 };
 use tenure_core::Role;
 
@@ -51,7 +51,7 @@ async fn acquired(
 /// Renews a grant.
 #[utoipa::path(
     post, path = "/v1/locks/{name}/renew", tag = "locks", params(("name" = String, Path, description = "The lock")),
-    request_body = RenewRequest, responses((status = 200, body = GrantRenewal), (status = "default", body = Problem))
+    request_body = RenewRequest, responses((status = 200, body = Renewed), (status = "default", body = Problem))
 )]
 pub(super) async fn renew_lock(mut call: Call) -> Result<Response, Error> {
     let (caller, name) = call.lock(Role::Lock)?;
@@ -67,7 +67,7 @@ pub(super) async fn renew_lock(mut call: Call) -> Result<Response, Error> {
 /// Renews a grant, many grants, or all grants of a session.
 #[utoipa::path(
     post, path = "/v1/renew", tag = "locks", request_body = RenewRequest,
-    responses((status = 200, description = "Renewed; for many leases: results", body = GrantRenewal),
+    responses((status = 200, description = "Renewed; for many leases: results", body = Renewed),
         (status = "default", body = Problem))
 )]
 pub(super) async fn renew_many(mut call: Call) -> Result<Response, Error> {
@@ -107,7 +107,7 @@ pub(super) async fn release_lock(mut call: Call) -> Result<Response, Error> {
 /// Releases a grant, some of its locks, many grants, or all grants of a session; or cancels a request.
 #[utoipa::path(
     post, path = "/v1/release", tag = "locks", request_body = ReleaseRequest,
-    responses((status = 200, description = "Released; for many leases: results", body = GrantRelease),
+    responses((status = 200, description = "Released; for many leases: results", body = Released),
         (status = "default", body = Problem))
 )]
 pub(super) async fn release_many(mut call: Call) -> Result<Response, Error> {

@@ -38,7 +38,7 @@ pub(super) async fn publish(mut call: Call) -> Result<Response, Error> {
     let receivers =
         call.app.messages.publish_as(caller.name.clone(), Message { topic, data }).await?;
     call.app.metrics.published();
-    call.ok(&Published { receivers })
+    call.ok(&Published::builder().receivers(receivers).build())
 }
 
 /// A stream of the messages of some topics; each topic begins with its `subscribe`.
@@ -51,7 +51,7 @@ pub(super) async fn publish(mut call: Call) -> Result<Response, Error> {
 )]
 pub(super) async fn listen(call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Read)?;
-    let MessagesQuery { topic: topics } = call.query()?;
+    let MessagesQuery { topic: topics, .. } = call.query()?;
     if topics.is_empty() {
         return Err(Error::missing("topic"));
     }
@@ -130,12 +130,14 @@ impl MessageStream {
                 self.counted.delivered();
                 event("message", &MessageEvent::from(message))
             }
-            ListenerEvent::Recovered(channels) => event("recovered", &RecoveredEvent { channels }),
+            ListenerEvent::Recovered(channels) => {
+                event("recovered", &RecoveredEvent::builder().channels(channels).build())
+            }
         }
     }
 
     fn end(&mut self, reason: EndReason) -> String {
         self.is_over = true;
-        event("end", &EndEvent { reason })
+        event("end", &EndEvent::builder().reason(reason).build())
     }
 }

@@ -39,13 +39,13 @@ const FEATURES: &[&str] = &[
     responses((status = 200, body = Welcome), (status = "default", body = Problem))
 )]
 pub(super) async fn welcome(call: Call) -> Result<Response, Error> {
-    let welcome = Welcome {
-        name: "Tenure".to_owned(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        api: "/v1".to_owned(),
-        openapi: "/openapi.json".to_owned(),
-        docs: "docs/reference/http-api.md".to_owned(),
-    };
+    let welcome = Welcome::builder()
+        .name("Tenure".to_owned())
+        .version(env!("CARGO_PKG_VERSION").to_owned())
+        .api("/v1".to_owned())
+        .openapi("/openapi.json".to_owned())
+        .docs("docs/reference/http-api.md".to_owned())
+        .build();
     let mut response = dashboard::page(&call).map_or_else(|| call.ok(&welcome), Ok)?;
     response.headers_mut().insert(header::VARY, HeaderValue::from_static("accept"));
     Ok(response)
@@ -58,24 +58,26 @@ pub(super) async fn info(call: Call) -> Result<Response, Error> {
     call.no_query()?;
     let status = call.app.backend.status();
     let settings = &call.app.settings;
-    call.ok(&Info {
-        key: InfoKey {
-            name: caller.name.clone(),
-            roles: caller.roles.iter().copied().map(RoleName::from).collect(),
-            prefixes: caller.prefixes.to_vec(),
-        },
-        name: settings.name.clone(),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        node: status.node,
-        backend: status.backend().to_owned(),
-        store: status.store.map(str::to_owned),
-        durability: status.durability.as_str().to_owned(),
-        features: FEATURES.iter().map(|feature| (*feature).to_owned()).collect(),
-        capabilities: status.capabilities(),
-        limits: bounds(settings, status.queue_max()),
-        warnings: status.warnings,
-        changes_since: Some(call.app.backend.changes_since().into()),
-    })
+    call.ok(&Info::builder()
+        .key(
+            InfoKey::builder()
+                .name(caller.name.clone())
+                .roles(caller.roles.iter().copied().map(RoleName::from).collect())
+                .prefixes(caller.prefixes.to_vec())
+                .build(),
+        )
+        .name(settings.name.clone())
+        .version(env!("CARGO_PKG_VERSION").to_owned())
+        .node(status.node)
+        .backend(status.backend().to_owned())
+        .store(status.store.map(str::to_owned))
+        .durability(status.durability.as_str().to_owned())
+        .features(FEATURES.iter().map(|feature| (*feature).to_owned()).collect())
+        .capabilities(status.capabilities())
+        .limits(bounds(settings, status.queue_max()))
+        .warnings(status.warnings)
+        .changes_since(Some(call.app.backend.changes_since().into()))
+        .build())
 }
 
 fn bounds(settings: &Settings, queue_max: usize) -> BTreeMap<String, u64> {
@@ -130,7 +132,7 @@ pub(super) async fn drain(mut call: Call) -> Result<Response, Error> {
     tracing::warn!(event = "drain_begun", within = within.as_secs_f64(), by = %caller.name);
     // Before the response: a lock that is released after it must not keep the server for its next holder.
     call.app.drain.first_grants(&*call.app.backend).await;
-    call.ok(&DrainAnswer { waiters_moved, holders_left })
+    call.ok(&DrainAnswer::builder().waiters_moved(waiters_moved).holders_left(holders_left).build())
 }
 
 /// Whether the process works.

@@ -7,9 +7,9 @@ use axum::response::Response;
 use http::{HeaderValue, header};
 use tenure_api::{
     AcquireRequest, AcquireResults, BadReason, CompareRequest, Comparison, EndSessionRequest,
-    KeepAliveRequest, LostEvent, OpenSessionRequest, Problem, RawSessionAcquireRequest,
-    ReleaseResults, SessionAcquireRequest, SessionEnded, SessionEventsQuery, SessionReleaseRequest,
-    SessionRenewal, SessionStart, SessionUpdates, SessionView, SessionWaitRequest, Sessions,
+    KeepAliveRequest, KeptAlive, LostEvent, OpenSessionRequest, Problem, RawSessionAcquireRequest,
+    ReleaseResults, SessionAcquireRequest, SessionEnded, SessionEventsQuery, SessionOpened,
+    SessionReleaseRequest, SessionUpdates, SessionView, SessionWaitRequest, Sessions,
     SessionsQuery,
 };
 use tenure_core::{Change, LockName, Refusal, Role, SessionHandle, SessionId};
@@ -25,16 +25,16 @@ use crate::stream::{self, EventSource, Events};
 /// Opens a session.
 #[utoipa::path(
     post, path = "/v1/sessions", tag = "sessions", request_body = OpenSessionRequest,
-    responses((status = 201, body = SessionStart), (status = "default", body = Problem))
+    responses((status = 201, body = SessionOpened), (status = "default", body = Problem))
 )]
 pub(super) async fn open(mut call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Lock)?;
     let mut request: OpenSessionRequest = call.read().await?;
     request.request_id = call.request_id(request.request_id)?;
-    let start = call.service().start_session(&caller, request).await?;
-    call.app.opened_sessions.add(&caller, &start.opened);
-    let mut response = call.created(&start);
-    if let Ok(location) = HeaderValue::from_str(&format!("/v1/sessions/{}", start.opened.id)) {
+    let opened = call.service().open_session(&caller, request).await?;
+    call.app.opened_sessions.add(&caller, &opened);
+    let mut response = call.created(&opened);
+    if let Ok(location) = HeaderValue::from_str(&format!("/v1/sessions/{}", opened.id)) {
         response.headers_mut().insert(header::LOCATION, location);
     }
     Ok(response)
@@ -44,7 +44,7 @@ pub(super) async fn open(mut call: Call) -> Result<Response, Error> {
 #[utoipa::path(
     post, path = "/v1/sessions/{id}/keepalive", tag = "sessions",
     params(("id" = String, Path, description = "The session")), request_body = KeepAliveRequest,
-    responses((status = 200, body = SessionRenewal), (status = "default", body = Problem))
+    responses((status = 200, body = KeptAlive), (status = "default", body = Problem))
 )]
 pub(super) async fn keep_alive(mut call: Call) -> Result<Response, Error> {
     let caller = call.caller(Role::Lock)?;

@@ -55,7 +55,7 @@ pub(super) async fn make(call: Call) -> Result<Response, Error> {
     call.no_query()?;
     reject_condition(&call.parts.headers)?;
     let is_new = call.service().create_table(&caller, table.clone()).await?;
-    let made = TableMade { table };
+    let made = TableMade::builder().table(table).build();
     if is_new { Ok(call.created(&made)) } else { call.ok(&made) }
 }
 
@@ -188,7 +188,7 @@ pub(super) async fn delete(call: Call) -> Result<Response, Error> {
     }
     let id = call.request_id(None)?;
     let deleted = call.service().write_row(&caller, name, condition, Put::Nothing, id).await?;
-    call.ok(&RowWritten { revision: deleted.revision.0 })
+    call.ok(&RowWritten::builder().revision(deleted.revision.0).build())
 }
 
 /// The response to a write, with the row's new revision in its `ETag`.
@@ -196,7 +196,7 @@ pub(super) fn written_with_tag(
     call: &Call,
     written: tenure_core::RowWritten,
 ) -> Result<Response, Error> {
-    let body = RowWritten { revision: written.revision.0 };
+    let body = RowWritten::builder().revision(written.revision.0).build();
     let mut response = if written.created { call.created(&body) } else { call.ok(&body)? };
     response.headers_mut().insert(header::ETAG, tag(written.revision));
     Ok(response)

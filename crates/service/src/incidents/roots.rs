@@ -102,7 +102,7 @@ impl RootPeriod {
 }
 
 /// The root that has held its lock longest, and the first holder on the way to it.
-fn root_of(WaitChain { steps }: &WaitChain) -> Option<(Token, IncidentRoot)> {
+fn root_of(WaitChain { steps, .. }: &WaitChain) -> Option<(Token, IncidentRoot)> {
     let held_for = |step: &ChainStep| step.holder.as_ref().map(|held| held.holder.held_for.get());
     let roots = steps.iter().enumerate().filter(|(_, step)| step.state == StepState::Root);
     let (index, root) = roots.rev().max_by_key(|(_, step)| held_for(step))?;

@@ -42,7 +42,8 @@ fn sample(history: &mut RootHistory, locks: &[&str], token: u64, state: &str, se
         let step = json!({"depth": depth, "lock": lock, "holder": holder, "state": state});
         serde_json::from_str(&step.to_string()).unwrap()
     });
-    history.add(&name(locks[0]), &WaitChain { steps: steps.collect() }, 2, WallTime(second * 1000));
+    let chain = WaitChain::builder().steps(steps.collect()).build();
+    history.add(&name(locks[0]), &chain, 2, WallTime(second * 1000));
 }
 
 fn explained(history: &RootHistory, mut incident: Incident) -> Incident {

@@ -100,13 +100,11 @@ fn key() -> Identity {
 }
 
 fn acquire(id: &str) -> AcquireRequest {
-    AcquireRequest {
-        name: Some(LockName::new("a").unwrap()),
-        ttl: Some(Seconds::from_secs(600)),
-        wait: Some(Seconds::from_secs(600)),
-        request_id: Some(RequestId::new(id).unwrap()),
-        ..AcquireRequest::default()
-    }
+    let mut request = AcquireRequest::default();
+    request.name = Some(LockName::new("a").unwrap());
+    (request.ttl, request.wait) = (Some(Seconds::from_secs(600)), Some(Seconds::from_secs(600)));
+    request.request_id = Some(RequestId::new(id).unwrap());
+    request
 }
 
 #[tokio::test(start_paused = true)]
@@ -128,7 +126,8 @@ async fn a_waiter_is_sent_away_at_once_and_has_its_place_at_another_server() {
     // The first server now reports that its client has left, which must not end the request.
     failing.link.is_down.store(false, Ordering::Relaxed);
     sleep(30 * SECOND).await;
-    let release = ReleaseRequest { lease: held.lease, ..ReleaseRequest::default() };
+    let mut release = ReleaseRequest::default();
+    release.lease = held.lease;
     other.service.release(&key, release).await.unwrap();
     timeout(SECOND, again).await.expect("it is still the first").unwrap();
 }
@@ -155,8 +154,9 @@ async fn a_wait_for_a_resource_ends_at_once() {
     let begin = async |op| {
         let session = other.service.open_session(&key, OpenSessionRequest::default()).await;
         let request = serde_json::json!({"op": op, "wait": 600});
-        let request: BeginRequest = serde_json::from_str(&request.to_string()).unwrap();
-        BeginRequest { session: Some(session.unwrap().session), ..request }
+        let mut request: BeginRequest = serde_json::from_str(&request.to_string()).unwrap();
+        request.session = Some(session.unwrap().session);
+        request
     };
     other.service.begin_work(&key, &name, begin("create").await).await.unwrap();
     let mut waiting = failing.service.begin_work(&key, &name, begin("update").await);
@@ -187,9 +187,9 @@ async fn streams_outlast_an_outage_of_the_database() {
 async fn named_release_of_a_key_with_prefixes_does_not_search_for_its_lease() {
     let [server, _] = Server::pair().await;
     let key = Identity { prefixes: Prefix::new("a").into_iter().collect(), ..key() };
-    let (name, lease) = (LockName::new("a").ok(), Some(Lease::from_random([1; 32])));
+    let mut release = ReleaseRequest::default();
+    (release.name, release.lease) = (LockName::new("a").ok(), Some(Lease::from_random([1; 32])));
     server.link.has_listed.store(false, Ordering::Relaxed);
-    let release = ReleaseRequest { name, lease, ..ReleaseRequest::default() };
     assert_eq!(server.service.release(&key, release).await.unwrap_err().code, Code::Lost);
     assert!(!server.link.has_listed.load(Ordering::Relaxed));
 }

@@ -31,13 +31,14 @@ impl Service {
             let claim = acquire.wants[0].claim;
             let outcome = self.run_acquire(identity, acquire, hold).await;
             match outcome.map_err(|error| error.with_request_id(id.clone()))? {
-                AcquireOutcome::Granted { granted, since_request, is_repeated: repeated } => {
+                AcquireOutcome::Granted { granted, since_request, is_repeated } => {
                     self.host.count(CountedEvent::Granted(&granted));
-                    let grant = match is_list {
+                    let mut grant = match is_list {
                         true => Grant::of_many(*granted, since_request),
                         false => Grant::of_one(*granted, since_request),
                     };
-                    Ok(Grant { repeated, ..grant })
+                    grant.repeated = is_repeated;
+                    Ok(grant)
                 }
                 AcquireOutcome::Refused { refusal, waited } => {
                     self.host.count(CountedEvent::NotGranted(&claim, &refusal));

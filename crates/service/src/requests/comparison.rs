@@ -182,7 +182,7 @@ fn listed(session: SessionId, comparison: &CompareRequest) -> Vec<Candidate> {
     }
     let candidate = |request: &OpenRequest| {
         let number = request.number;
-        let held = request.holds.iter().map(|HeldGrant { name, token }| {
+        let held = request.holds.iter().map(|HeldGrant { name, token, .. }| {
             (name, StatedState::Holds { token: *token, levels: levels[&(name, *token)].count })
         });
         let awaited = request.waits.iter().map(|name| (name, StatedState::Waits));

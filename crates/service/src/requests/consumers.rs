@@ -43,9 +43,11 @@ impl Service {
                 let position = position_in(row)?;
                 let lag = self.runtime.until(deadline, self.lag(identity, &position.cursor)).await;
                 let (state, behind) = lag.unwrap_or((ConsumerState::Unknown, None));
-                consumers.push(ConsumerLag { position, state, behind });
+                consumers.push(
+                    ConsumerLag::builder().position(position).state(state).behind(behind).build(),
+                );
             }
-            Ok(Consumers { consumers, next: found.next })
+            Ok(Consumers::builder().consumers(consumers).next(found.next).build())
         })
     }
 
@@ -54,8 +56,10 @@ impl Service {
         let Ok(cursor) = self.backend.read_cursor(cursor) else {
             return (ConsumerState::Expired, None);
         };
-        let (rows, resources) = (Some(RowFilter::default()), Some(ResourceFilter::default()));
-        let all = ChangeFilter { locks: Some(Prefix::default()), rows, resources };
+        let mut all = ChangeFilter::default();
+        all.locks = Some(Prefix::default());
+        all.rows = Some(RowFilter::default());
+        all.resources = Some(ResourceFilter::default());
         let mut changes = self.backend.changes(Some(cursor));
         loop {
             tokio::task::yield_now().await;
@@ -117,7 +121,11 @@ impl Service {
 fn position_in(row: RowView) -> Result<ConsumerSeen, Error> {
     let stored = ConsumerRequest::from_value(&row.value);
     let stored = stored.map_err(|why| Error::bug(&format!("a consumer's position: {why}")))?;
-    Ok(ConsumerSeen { consumer: row.key, cursor: stored.cursor, revision: row.revision.0 })
+    Ok(ConsumerSeen::builder()
+        .consumer(row.key)
+        .cursor(stored.cursor)
+        .revision(row.revision.0)
+        .build())
 }
 
 /// The row that stores a consumer's position.

@@ -40,20 +40,20 @@ impl Service {
         let mut previous = None;
         for (index, Entry { folder, last }) in entries.into_iter().enumerate() {
             if index == limit || holders >= LockView::PAGE_HOLDERS_MAX {
-                return Ok(Folders { entries: shown, next: previous });
+                return Ok(Folders::builder().entries(shown).next(previous).build());
             }
             let lock = match folder {
                 Some(_) => None,
-                None => self.backend.listed_lock(&last).await?.map(|lock| self.lock_view(lock)),
+                None => self.backend.listed_lock(&last).await?.map(|lock| self.listed_view(lock)),
             };
             holders += lock.as_ref().map_or(0, |lock| lock.holders.len());
             previous = Some(last);
             // A lock can have been removed since it was found.
             if folder.is_some() || lock.is_some() {
-                shown.push(FolderEntry { folder, lock });
+                shown.push(FolderEntry::builder().folder(folder).lock(lock).build());
             }
         }
-        Ok(Folders { entries: shown, next: None })
+        Ok(Folders::builder().entries(shown).next(None).build())
     }
 }
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::{
-    BadReason, CheckAnswer, CheckRequest, Code, ConvertRequest, FindRequest, Grant, GrantRelease,
-    GrantRenewal, HandOverRequest, LostName, Many, ManyResult, Mode, ReleaseRequest,
-    ReleaseWithDelayRequest, Released, RenewRequest, Renewed,
+    BadReason, CheckAnswer, CheckRequest, Code, ConvertRequest, FindRequest, Grant,
+    HandOverRequest, LostName, Many, ManyResult, Mode, ReleaseRequest, ReleaseWithDelayRequest,
+    Released, RenewRequest, Renewed,
 };
 use tenure_core::{
     Answer, Attributes, Cancel, Command, Convert, HandOver, Lease, LeaseRecord, LockName, Refusal,
@@ -27,7 +27,7 @@ impl Service {
         &'a self,
         identity: &'a Identity,
         request: RenewRequest,
-    ) -> BoxFuture<'a, Result<GrantRenewal, Error>> {
+    ) -> BoxFuture<'a, Result<Renewed, Error>> {
         Box::pin(async move {
             identity.must_cover_each(request.name.iter())?;
             let target = target(request.lease, request.session)?;
@@ -43,7 +43,7 @@ impl Service {
         identity: &'a Identity,
         lock: LockName,
         request: RenewRequest,
-    ) -> BoxFuture<'a, Result<GrantRenewal, Error>> {
+    ) -> BoxFuture<'a, Result<Renewed, Error>> {
         Box::pin(async move {
             let lease = request.lease.ok_or_else(|| Error::missing("lease"))?;
             let target = Target::Lease(lease.hash());
@@ -57,7 +57,7 @@ impl Service {
         request: &RenewRequest,
         lock: Option<LockName>,
         target: Target,
-    ) -> Result<GrantRenewal, Error> {
+    ) -> Result<Renewed, Error> {
         let renew = renewal(identity, request, lock, target)?;
         match self.execute(renew).await?.answer {
             Answer::Renewed(renewed) => {
@@ -95,7 +95,7 @@ impl Service {
         &'a self,
         identity: &'a Identity,
         request: ReleaseRequest,
-    ) -> BoxFuture<'a, Result<GrantRelease, Error>> {
+    ) -> BoxFuture<'a, Result<Released, Error>> {
         self.release_with(identity, request, Attributes::default())
     }
 
@@ -105,13 +105,13 @@ impl Service {
         identity: &'a Identity,
         mut request: ReleaseRequest,
         attributes: Attributes,
-    ) -> BoxFuture<'a, Result<GrantRelease, Error>> {
+    ) -> BoxFuture<'a, Result<Released, Error>> {
         Box::pin(async move {
             identity.must_cover_each(request.name.iter().chain(&request.names))?;
             if request.lease.is_none() && request.request_id.is_some() {
                 check_names(&request.names)?;
                 request.names.extend(request.name.take());
-                return self.cancel(identity, request, attributes).await.map(GrantRelease::from);
+                return self.cancel(identity, request, attributes).await;
             }
             let target = target(request.lease, request.session)?;
             self.must_cover_leases(identity, request.name.as_ref(), request.lease.as_slice())
@@ -120,8 +120,8 @@ impl Service {
             let released = self.release_target(identity, &request, lock, target).await?;
             // A session can have very many locks.
             Ok(match request.lease {
-                Some(_) => GrantRelease::of_lease(released),
-                None => Released::from(released).into(),
+                Some(_) => Released::of_lease(released),
+                None => released.into(),
             })
         })
     }
@@ -271,21 +271,21 @@ impl Service {
         let replies = self.backend.submit_all(commands).await?;
         let results = leases.iter().zip(replies);
         let results = results.map(|(lease, reply)| self.result_of(*lease, reply.answer)).collect();
-        Ok(Many { results })
+        Ok(Many::builder().results(results).build())
     }
 
     fn result_of(&self, lease: Lease, answer: Answer) -> ManyResult {
-        let mut result = ManyResult {
-            lease,
-            released: None,
-            valid_for: None,
-            expires_in: None,
-            recall: None,
-            code: None,
-            reason: None,
-            by: None,
-            why: None,
-        };
+        let mut result = ManyResult::builder()
+            .lease(lease)
+            .released(None)
+            .valid_for(None)
+            .expires_in(None)
+            .recall(None)
+            .code(None)
+            .reason(None)
+            .by(None)
+            .why(None)
+            .build();
         match answer {
             Answer::Renewed(renewed) => {
                 self.host.count(CountedEvent::Renewed { is_lost: false });
@@ -412,7 +412,7 @@ impl Service {
     ) -> BoxFuture<'a, Result<CheckAnswer, Error>> {
         Box::pin(async move {
             let (current, latest_token) = self.backend.check(lock, request.token).await?;
-            Ok(CheckAnswer { current, latest_token })
+            Ok(CheckAnswer::builder().current(current).latest_token(latest_token).build())
         })
     }
 

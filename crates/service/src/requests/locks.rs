@@ -1,7 +1,7 @@
 //! Reading locks and counts. No response contains a lease, a session's handle or a request's id.
 
 use futures::future::BoxFuture;
-use tenure_api::{LockDetails, LockView, Locks, LocksQuery, Rates, SortName, StateFilter, Stats};
+use tenure_api::{LockView, Locks, LocksQuery, Rates, SortName, StateFilter, Stats};
 use tenure_core::{LockName, Page};
 
 use super::fields::{page_limit, visible_prefixes};
@@ -9,19 +9,26 @@ use crate::{Error, Identity, Service};
 
 impl Service {
     /// One lock; an unused lock is free.
-    pub fn lock<'a>(&'a self, name: &'a LockName) -> BoxFuture<'a, Result<LockDetails, Error>> {
+    pub fn lock<'a>(&'a self, name: &'a LockName) -> BoxFuture<'a, Result<LockView, Error>> {
         Box::pin(async move {
             // Taken before the read: a stream from here may repeat what the view shows, but misses nothing.
             let cursor = Some(self.backend.cursor().to_string());
-            let lock = self.backend.lock(name).await?;
-            let keys =
-                lock.history.iter().filter_map(|past| past.token.zip(past.key.clone())).collect();
-            Ok(LockDetails::new(LockView { cursor, ..self.lock_view(lock) }, keys))
+            let mut view = self.lock_view(self.backend.lock(name).await?);
+            view.cursor = cursor;
+            Ok(view)
         })
     }
 
+    /// A lock for a list, which shows no keys of past grants.
+    pub(super) fn listed_view(&self, mut lock: tenure_core::LockView) -> LockView {
+        if let Some(run) = &mut lock.last_run {
+            run.key = None;
+        }
+        self.lock_view(lock)
+    }
+
     /// A lock for the wire.
-    pub(super) fn lock_view(&self, mut lock: tenure_core::LockView) -> LockView {
+    fn lock_view(&self, mut lock: tenure_core::LockView) -> LockView {
         let now = self.date();
         for past in lock.history.iter_mut().chain(&mut lock.last_run) {
             // The clock of a log stands still while nothing has a deadline.
@@ -30,7 +37,7 @@ impl Service {
         if let Some(due_from) =
             lock.job_due_from.filter(|_| lock.holders.is_empty() && lock.last_run.is_some())
         {
-            // Earlier clients read from this when the job is due.
+            // A client that runs the job as a lock with a delay reads from this when it is due.
             lock.opens_in = due_from.since(now);
         }
         lock.into()
@@ -70,8 +77,8 @@ impl Service {
                 locks.len() == limit || holders >= tenure_core::LockView::PAGE_HOLDERS_MAX;
             let has_more = sort == SortName::Name && is_full;
             let next = locks.last().map(|lock| lock.name.clone()).filter(|_| has_more);
-            let locks = locks.into_iter().map(|lock| self.lock_view(lock)).collect();
-            Ok(Locks { locks, next, cursor })
+            let locks = locks.into_iter().map(|lock| self.listed_view(lock)).collect();
+            Ok(Locks::builder().locks(locks).next(next).cursor(cursor).build())
         })
     }
 

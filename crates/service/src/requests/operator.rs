@@ -32,7 +32,7 @@ impl Service {
                 token: request.token,
             };
             match self.submit(identity, Command::Recall(Box::new(recall))).await? {
-                Answer::Recalled { asked } => Ok(RecallAnswer { asked }),
+                Answer::Recalled { asked } => Ok(RecallAnswer::builder().asked(asked).build()),
                 other => Err(unexpected(&other)),
             }
         })
@@ -63,9 +63,11 @@ impl Service {
             };
             let answer = self.submit(identity, command).await;
             match answer.map_err(|error| error.of_break(token))? {
-                Answer::Broken { broken, next_granted, opened } => {
-                    Ok(BreakAnswer { broken, next_granted, opened })
-                }
+                Answer::Broken { broken, next_granted, opened } => Ok(BreakAnswer::builder()
+                    .broken(broken)
+                    .next_granted(next_granted)
+                    .opened(opened)
+                    .build()),
                 other => Err(unexpected(&other)),
             }
         })
@@ -82,7 +84,9 @@ impl Service {
             let permits = permits("permits", request.permits)?;
             let resize = Resize { caller: identity.caller(), name: lock, permits };
             match self.submit(identity, Command::Resize(Box::new(resize))).await? {
-                Answer::Resized { permits, granted } => Ok(ResizeAnswer { permits, granted }),
+                Answer::Resized { permits, granted } => {
+                    Ok(ResizeAnswer::builder().permits(permits).granted(granted).build())
+                }
                 other => Err(unexpected(&other)),
             }
         })

@@ -38,14 +38,19 @@ impl Service {
                     .filter(|kind| Some(kind) > query.after.as_ref())?;
                 let all = format!("{kind}/");
                 visible_prefixes_in(identity, &all, "").ok()?;
-                Some(ResourceKind { kind, resources: identity.covers(&all).then_some(table.rows) })
+                Some(
+                    ResourceKind::builder()
+                        .kind(kind)
+                        .resources(identity.covers(&all).then_some(table.rows))
+                        .build(),
+                )
             };
             let mut kinds: Vec<_> =
                 self.backend.internal_tables().await?.into_iter().filter_map(visible).collect();
             kinds.sort_by(|a, b| a.kind.cmp(&b.kind));
             let next = kinds.get(limit).map(|_| kinds[limit - 1].kind.clone());
             kinds.truncate(limit);
-            Ok(ResourceKinds { kinds, next })
+            Ok(ResourceKinds::builder().kinds(kinds).next(next).build())
         })
     }
 
@@ -184,7 +189,7 @@ impl Service {
             let keep_alive = Command::KeepAlive { session: actor.session };
             match self.submit(identity, keep_alive).await? {
                 Answer::KeptAlive(kept) => {
-                    Ok(WorkRenewed { valid_for: KeptAlive::from(kept).valid_for })
+                    Ok(WorkRenewed::builder().valid_for(KeptAlive::from(kept).valid_for).build())
                 }
                 other => Err(unexpected(&other)),
             }
@@ -216,7 +221,10 @@ impl Service {
             let claimed = self.backend.claim_works(&actor, &page, &claim).await;
             let claimed = claimed.map_err(|error| Error::from(error).with_request_id(id))?;
             let claimed = claimed.map_err(|refusal| self.resource_refused(refusal, identity))?;
-            Ok(Claimed { resources: views(kind, claimed.resources), next: claimed.next })
+            Ok(Claimed::builder()
+                .resources(views(kind, claimed.resources))
+                .next(claimed.next)
+                .build())
         })
     }
 
@@ -256,7 +264,11 @@ impl Service {
             // Taken before the read: a stream from here may repeat what the page shows, but misses nothing.
             let cursor = self.backend.cursor().to_string();
             let found = self.backend.resources(&page).await?;
-            Ok(Resources { resources: views(kind, found.resources), next: found.next, cursor })
+            Ok(Resources::builder()
+                .resources(views(kind, found.resources))
+                .next(found.next)
+                .cursor(cursor)
+                .build())
         })
     }
 

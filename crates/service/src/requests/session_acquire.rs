@@ -97,7 +97,10 @@ impl Service {
     }
 }
 
-fn in_session(session: SessionHandle, request: AcquireRequest) -> Result<AcquireRequest, Error> {
+fn in_session(
+    session: SessionHandle,
+    mut request: AcquireRequest,
+) -> Result<AcquireRequest, Error> {
     let excluded = [("session", request.session.is_some()), ("hold", request.hold.is_some())];
     if let Some((field, _)) = excluded.iter().find(|(_, is_given)| *is_given) {
         return Err(Error::exclusive(field, "requests"));
@@ -105,7 +108,8 @@ fn in_session(session: SessionHandle, request: AcquireRequest) -> Result<Acquire
     if request.request_id.is_none() {
         return Err(Error::missing("request_id"));
     }
-    Ok(AcquireRequest { session: Some(session), hold: Some(Seconds::ZERO), ..request })
+    (request.session, request.hold) = (Some(session), Some(Seconds::ZERO));
+    Ok(request)
 }
 
 fn names_of(request: &AcquireRequest) -> Vec<LockName> {

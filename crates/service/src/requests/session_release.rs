@@ -2,7 +2,7 @@
 
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
-use tenure_api::{ReleaseRequest, ReleaseResults};
+use tenure_api::{ReleaseRequest, ReleaseResults, Released};
 use tenure_core::{Attributes, SessionHandle, SubmitError};
 use tokio::sync::oneshot;
 
@@ -39,7 +39,7 @@ impl Service {
             let release = |request| {
                 service
                     .release_with(&identity, request, attributes.clone())
-                    .map_ok(|it| it.release)
+                    .map_ok(without_locks)
                     .boxed()
             };
             let releases = requests.into_iter().map(|request| request.map(release)).collect();
@@ -50,12 +50,22 @@ impl Service {
     }
 }
 
-fn in_session(session: SessionHandle, request: ReleaseRequest) -> Result<ReleaseRequest, Error> {
+fn in_session(
+    session: SessionHandle,
+    mut request: ReleaseRequest,
+) -> Result<ReleaseRequest, Error> {
     let excluded = [("session", request.session.is_some()), ("leases", !request.leases.is_empty())];
     if let Some((field, _)) = excluded.iter().find(|(_, is_given)| *is_given) {
         return Err(Error::exclusive(field, "requests"));
     }
     // With nothing but a session, a request would release all its grants.
     let is_cancellation = request.lease.is_none() && request.request_id.is_some();
-    Ok(ReleaseRequest { session: is_cancellation.then_some(session), ..request })
+    request.session = is_cancellation.then_some(session);
+    Ok(request)
+}
+
+/// Only the response to a single release lists the locks.
+fn without_locks(mut released: Released) -> Released {
+    released.locks.clear();
+    released
 }

@@ -10,10 +10,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use tenure_api::{
-    BadReason, ChangedWait, Grant, OpenSessionRequest, Seconds, SessionStart, SessionUpdates,
-    SessionWaitRequest,
-};
+use tenure_api::{BadReason, ChangedWait, Grant, Seconds, SessionUpdates, SessionWaitRequest};
 use tenure_core::{Change, LockChange, Refusal, SessionFilter, SessionId, Unready};
 
 use super::fields::{HOLD_MAX, at_most};
@@ -26,18 +23,6 @@ use crate::{Backend, Cursor, Error, Event, Identity, Service, Subscription};
 const PRESENCE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 impl Service {
-    /// Opens a session, and returns it with the cursor for its first wait.
-    pub fn start_session<'a>(
-        &'a self,
-        identity: &'a Identity,
-        request: OpenSessionRequest,
-    ) -> BoxFuture<'a, Result<SessionStart, Error>> {
-        Box::pin(async move {
-            let opened = self.open_session(identity, request).await?;
-            Ok(SessionStart::new(opened, self.backend.cursor().to_string()))
-        })
-    }
-
     /// Waits for updates of a session, and keeps its waiters present. They become absent if the future is dropped.
     pub fn wait_in_session<'a>(
         &'a self,
@@ -174,8 +159,9 @@ impl Service {
                 Some(granted) if delivered.insert(granted.ticket) => {
                     self.host.count(CountedEvent::Granted(&granted));
                     // The times were read without a write, so they may be too high to be a promise.
-                    let grant = Grant::of_one(granted, Duration::ZERO);
-                    updates.granted.push(Grant { valid_for: Seconds::ZERO, ..grant });
+                    let mut grant = Grant::of_one(granted, Duration::ZERO);
+                    grant.valid_for = Seconds::ZERO;
+                    updates.granted.push(grant);
                 }
                 Some(_) => {}
                 None => updates.changed.extend(changed_wait(wait)),
@@ -192,7 +178,8 @@ fn ended_wait(change: &Change) -> Option<&LockChange> {
 }
 
 fn changed_wait(wait: &LockChange) -> Option<ChangedWait> {
-    wait.owner.as_ref().map(|owner| ChangedWait::new(wait.name.clone(), owner.to_string()))
+    let owner = wait.owner.as_ref()?.to_string();
+    Some(ChangedWait::builder().name(wait.name.clone()).owner(owner).build())
 }
 
 /// Reports a broken connection; forgotten when there is a response.

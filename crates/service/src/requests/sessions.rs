@@ -3,7 +3,7 @@
 use futures::future::BoxFuture;
 use tenure_api::{
     EndSessionRequest, EndedEvent, KeptAlive, LostEvent, OpenSessionRequest, RecalledEvent,
-    SessionEnded, SessionOpened, SessionRenewal, SessionView, Sessions, SessionsQuery,
+    SessionEnded, SessionOpened, SessionView, Sessions, SessionsQuery,
 };
 use tenure_core::budget::SESSION_TTL_DEFAULT;
 use tenure_core::{
@@ -40,7 +40,9 @@ impl Service {
             };
             let answer = self.submit(identity, Command::OpenSession(Box::new(open))).await;
             match answer.map_err(|error| error.with_request_id(id))? {
-                Answer::Opened(opened) => Ok(opened.into()),
+                Answer::Opened(opened) => {
+                    Ok(SessionOpened::of(opened, self.backend.cursor().to_string()))
+                }
                 other => Err(unexpected(&other)),
             }
         })
@@ -51,7 +53,7 @@ impl Service {
         &'a self,
         identity: &'a Identity,
         session: SessionHandle,
-    ) -> BoxFuture<'a, Result<SessionRenewal, Error>> {
+    ) -> BoxFuture<'a, Result<KeptAlive, Error>> {
         Box::pin(async move {
             let number = self.host.submitting(&Command::KeepAlive { session });
             let reply = self.backend.keep_alive_periodically(session).await;
@@ -59,7 +61,7 @@ impl Service {
             match reply?.answer {
                 Answer::KeptAlive(kept) => {
                     self.host.count(CountedEvent::Renewed { is_lost: false });
-                    Ok(KeptAlive::from(kept).into())
+                    Ok(kept.into())
                 }
                 Answer::Refused(refusal) => {
                     self.host.count(CountedEvent::Renewed { is_lost: true });
@@ -110,7 +112,7 @@ impl Service {
             let node = self.backend.status().node;
             let visible = page.into_iter().filter(|session| is_visible(identity, session));
             let sessions = visible.map(|session| view(session, identity, node)).collect();
-            Ok(Sessions { sessions, next, cursor })
+            Ok(Sessions::builder().sessions(sessions).next(next).cursor(cursor).build())
         })
     }
 

@@ -43,7 +43,7 @@ impl Service {
                 tables.truncate(limit);
                 next = tables.last().map(|last| last.table.clone());
             }
-            Ok(Tables { tables, next, cursor })
+            Ok(Tables::builder().tables(tables).next(next).cursor(cursor).build())
         })
     }
 
@@ -78,7 +78,9 @@ impl Service {
     ) -> BoxFuture<'a, Result<TableDropped, Error>> {
         Box::pin(async move {
             match self.submit(identity, Command::DropTable { table }).await? {
-                Answer::TableDropped { deleted } => Ok(TableDropped { deleted }),
+                Answer::TableDropped { deleted } => {
+                    Ok(TableDropped::builder().deleted(deleted).build())
+                }
                 other => Err(unexpected(&other)),
             }
         })
@@ -111,7 +113,11 @@ impl Service {
     ) -> BoxFuture<'a, Result<Rows, Error>> {
         Box::pin(async move {
             let (RowsView { rows, next }, cursor) = self.page(identity, table, &query).await?;
-            Ok(Rows { rows: rows.into_iter().map(RowSeen::from).collect(), next, cursor })
+            Ok(Rows::builder()
+                .rows(rows.into_iter().map(RowSeen::from).collect())
+                .next(next)
+                .cursor(cursor)
+                .build())
         })
     }
 
@@ -124,7 +130,11 @@ impl Service {
     ) -> BoxFuture<'a, Result<RowKeys, Error>> {
         Box::pin(async move {
             let (RowsView { rows, next }, cursor) = self.page(identity, table, &query).await?;
-            Ok(RowKeys { keys: rows.into_iter().map(|row| row.key).collect(), next, cursor })
+            Ok(RowKeys::builder()
+                .keys(rows.into_iter().map(|row| row.key).collect())
+                .next(next)
+                .cursor(cursor)
+                .build())
         })
     }
 

@@ -8,7 +8,7 @@ use tenure_api::{
     ReleaseRequest, ResourcesQuery, Seconds, StatusName, Wanted,
 };
 use tenure_core::{
-    Ended, FirstHolder, FormatVersion, KeyName, LockName, Occupancy, Reason, Role, TableName,
+    Ended, FirstHolder, KeyName, Lease, LockName, Occupancy, Reason, Role, TableName,
 };
 use tenure_log::{Log, Options};
 
@@ -33,7 +33,16 @@ pub(super) fn operator() -> Identity {
 
 pub(super) fn acquire(name: &str) -> AcquireRequest {
     let name = LockName::new(name).expect("it is a lock's name");
-    AcquireRequest { name: Some(name), ..AcquireRequest::default() }
+    with(AcquireRequest::default(), |it| it.name = Some(name))
+}
+
+pub(super) fn release(lease: Option<Lease>) -> ReleaseRequest {
+    with(ReleaseRequest::default(), |it| it.lease = lease)
+}
+
+fn with<T>(mut request: T, change: impl FnOnce(&mut T)) -> T {
+    change(&mut request);
+    request
 }
 
 fn wrong_field<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
@@ -54,13 +63,12 @@ async fn a_session_lives_15_seconds_by_default_and_a_grant_30() {
 async fn fields_of_one_lock_are_rejected_beside_a_list_of_locks() {
     let (service, ops) = (service().await, operator());
     let name = LockName::new("a").unwrap();
-    let wanted = Wanted { name, mode: None, permits: None, weight: None };
-    let list = AcquireRequest { locks: Some(vec![wanted]), ..AcquireRequest::default() };
+    let list = with(AcquireRequest::default(), |it| it.locks = Some(vec![Wanted::new(name)]));
     for (request, field) in [
-        (AcquireRequest { mode: Some(Mode::Shared), ..list.clone() }, "mode"),
-        (AcquireRequest { permits: Some(3), ..list.clone() }, "permits"),
-        (AcquireRequest { weight: Some(1), ..list.clone() }, "weight"),
-        (AcquireRequest { name: acquire("b").name, ..list.clone() }, "name"),
+        (with(list.clone(), |it| it.mode = Some(Mode::Shared)), "mode"),
+        (with(list.clone(), |it| it.permits = Some(3)), "permits"),
+        (with(list.clone(), |it| it.weight = Some(1)), "weight"),
+        (with(list.clone(), |it| it.name = acquire("b").name), "name"),
     ] {
         assert_eq!(wrong_field(service.acquire(&ops, request).await), field);
     }
@@ -73,10 +81,10 @@ async fn each_lost_lease_of_a_list_has_its_reason_and_its_operator() {
     let broken = service.acquire(&ops, acquire("a")).await.unwrap();
     let kept = service.acquire(&ops, acquire("b")).await.unwrap();
     let reason = Reason::new("host died").unwrap();
-    let end = BreakRequest { delay: None, reason: reason.clone(), token: broken.token, any: None };
+    let end = with(BreakRequest::new(reason.clone()), |it| it.token = broken.token);
     service.break_grant(&ops, LockName::new("a").unwrap(), end).await.unwrap();
     let leases = vec![broken.lease.unwrap(), kept.lease.unwrap()];
-    let request = ReleaseRequest { leases, ..ReleaseRequest::default() };
+    let request = with(ReleaseRequest::default(), |it| it.leases = leases);
     let results = service.release_many(&ops, request).await.unwrap().results;
     assert_eq!((results[0].code, results[0].reason.as_deref()), (Some(Code::Lost), Some("broken")));
     assert_eq!((&results[0].by, &results[0].why), (&Some(ops.name.clone()), &Some(reason)));
@@ -91,24 +99,20 @@ async fn release_names_no_more_locks_than_a_request_can_have() {
     let names: Vec<LockName> = (0..257).filter_map(|at| acquire(&at.to_string()).name).collect();
     let request_id = tenure_core::RequestId::new("request-1").ok();
     for lease in [lease, None] {
-        let request = ReleaseRequest {
-            lease,
-            names: names.clone(),
-            request_id: request_id.clone(),
-            ..ReleaseRequest::default()
-        };
+        let mut request = release(lease);
+        (request.names, request.request_id) = (names.clone(), request_id.clone());
         assert_eq!(wrong_field(service.release(&ops, request).await), "names");
     }
     let names = vec![LockName::new("a").unwrap(); 257];
-    let repeated = ReleaseRequest { lease, names, ..ReleaseRequest::default() };
-    assert!(service.release(&ops, repeated).await.unwrap().release.released);
+    let repeated = with(release(lease), |it| it.names = names);
+    assert!(service.release(&ops, repeated).await.unwrap().released);
 }
 
 /// Gives each of these locks so many shared holders.
 async fn share(service: &Service, names: &[LockName], holders: usize) {
-    let wanted = |name| Wanted { name, mode: Some(Mode::Shared), permits: None, weight: None };
+    let wanted = |name| with(Wanted::new(name), |it| it.mode = Some(Mode::Shared));
     let locks = Some(names.iter().cloned().map(wanted).collect());
-    let request = AcquireRequest { locks, ..AcquireRequest::default() };
+    let request = with(AcquireRequest::default(), |it| it.locks = locks);
     for _ in 0..holders {
         service.acquire(&operator(), request.clone()).await.expect("it is granted");
     }
@@ -125,12 +129,13 @@ async fn pages_and_scans_end_early_at_many_holders() {
     let prefixes = ["a", "b"].into_iter().map(|it| tenure_core::Prefix::new(it).unwrap()).collect();
     let limit = Some(1_000);
     for key in [&ops, &Identity { prefixes, ..operator() }] {
-        let page = |after| service.locks(key, LocksQuery { limit, after, ..LocksQuery::default() });
+        let query = with(LocksQuery::default(), |it| it.limit = limit);
+        let page = |after| service.locks(key, with(query.clone(), |it| it.after = after));
         let first = page(None).await.unwrap();
         assert_eq!((first.locks.len(), first.next.as_ref()), (200, Some(&names[199])));
         let rest = page(first.next).await.unwrap();
         assert_eq!((rest.locks.len(), rest.next), (2, None));
-        let query = tenure_api::FoldersQuery { limit, ..Default::default() };
+        let query = with(tenure_api::FoldersQuery::default(), |it| it.limit = limit);
         let folders = service.folders(key, query).await.unwrap();
         assert_eq!((folders.entries.len(), folders.next.as_ref()), (200, Some(&names[199])));
     }
@@ -145,7 +150,7 @@ async fn recall_is_found_for_a_holder_that_no_view_shows() {
     share(&service, std::slice::from_ref(&name), 1_001).await;
     let token = service.backend().lock(&name).await.unwrap().latest_token.unwrap();
     let reason = Reason::new("r").unwrap();
-    let recall = tenure_api::RecallRequest { within: Seconds::from_secs(60), reason, token: None };
+    let recall = tenure_api::RecallRequest::new(Seconds::from_secs(60), reason);
     service.recall(&operator(), name.clone(), recall).await.unwrap();
     assert!(service.backend().recall_of(&name, token).await.is_some());
 }
@@ -155,17 +160,17 @@ async fn bounds_are_checked_and_never_corrected() {
     let (service, ops) = (service().await, operator());
     let too_long = Some(Seconds::from_secs(367 * 24 * 3600));
     for (request, field) in [
-        (AcquireRequest { ttl: too_long, ..acquire("a") }, "ttl"),
-        (AcquireRequest { wait: too_long, ..acquire("a") }, "wait"),
-        (AcquireRequest { lock_delay: too_long, ..acquire("a") }, "lock_delay"),
-        (AcquireRequest { at_least: too_long, ..acquire("a") }, "at_least"),
-        (AcquireRequest { weight: Some(1), ..acquire("a") }, "permits"),
+        (with(acquire("a"), |it| it.ttl = too_long), "ttl"),
+        (with(acquire("a"), |it| it.wait = too_long), "wait"),
+        (with(acquire("a"), |it| it.lock_delay = too_long), "lock_delay"),
+        (with(acquire("a"), |it| it.at_least = too_long), "at_least"),
+        (with(acquire("a"), |it| it.weight = Some(1)), "permits"),
     ] {
         assert_eq!(wrong_field(service.acquire(&ops, request).await), field);
     }
-    let page = LocksQuery { limit: Some(0), ..LocksQuery::default() };
+    let page = with(LocksQuery::default(), |it| it.limit = Some(0));
     assert_eq!(wrong_field(service.locks(&ops, page).await), "limit");
-    let gone = ResourcesQuery { status: Some(StatusName::Gone), ..ResourcesQuery::default() };
+    let gone = with(ResourcesQuery::default(), |it| it.status = Some(StatusName::Gone));
     let kind = TableName::new("network").unwrap();
     assert_eq!(wrong_field(service.resources(&ops, &kind, gone).await), "status");
 }
@@ -175,7 +180,8 @@ async fn a_session_is_ended_by_its_client_or_by_an_operator_and_not_by_both() {
     let (service, ops) = (service().await, operator());
     let opened = service.open_session(&ops, OpenSessionRequest::default()).await.unwrap();
     let reason = Some(Reason::new("r").unwrap());
-    let both = EndSessionRequest { session: Some(opened.session), reason };
+    let mut both = EndSessionRequest::default();
+    (both.session, both.reason) = (Some(opened.session), reason);
     assert_eq!(wrong_field(service.end_session(&ops, opened.id, both).await), "reason");
 }
 
@@ -185,36 +191,6 @@ async fn a_single_node_that_is_not_ready_has_no_outage() {
     service.backend().stop().await;
     assert!(!service.backend().status().ready);
     assert_eq!(service.outage(), None);
-}
-
-#[tokio::test]
-async fn amendments_and_details_need_their_format_version() {
-    for version in [FormatVersion::END_DELAY, FormatVersion::JOBS, FormatVersion::AMEND] {
-        let log = Log::open(Options { format_version: Some(version), ..Options::memory() });
-        let (service, ops) = (Service::in_process(Arc::new(log.await.unwrap())), operator());
-        let (names, ttl) = (|name| vec![LockName::new(name).unwrap()], Duration::from_secs(3600));
-        let plain = NamedValue { value: b"v"[..].into(), details: None };
-        let detailed = NamedValue { details: Some(b"1"[..].into()), ..plain.clone() };
-        service
-            .acquire_by_name(&ops, LockName::new("a").unwrap(), plain.clone(), ttl)
-            .await
-            .unwrap()
-            .unwrap();
-        let found = service.occupied_locks("", "").await.unwrap().found;
-        let [(_, Occupancy::Held(holder))] = &found[..] else { panic!("{found:?}") };
-        let grant = NamedGrant { names: names("a"), lease: holder.hashed_lease.unwrap() };
-        let amended = service.amend_by_name(&ops, grant.clone(), plain, NewTtl::Keep).await;
-        let acquired =
-            service.acquire_by_name(&ops, LockName::new("b").unwrap(), detailed, ttl).await;
-        let is_known = version == FormatVersion::AMEND;
-        let expected = if is_known { Ok(true) } else { Err(Code::NotSupported) };
-        for result in [amended, acquired.map(|it| it.is_ok())] {
-            assert_eq!(result.map_err(|error| error.code), expected);
-        }
-        assert_eq!(service.release_by_name(&ops, grant, None).await.unwrap().is_empty(), is_known);
-        let left = service.occupied_locks("", "").await.unwrap().found;
-        assert_eq!(left.len(), if is_known { 2 } else { 0 });
-    }
 }
 
 async fn read_key(service: &Service, name: &LockName) -> (FirstHolder, NamedGrant) {
@@ -227,35 +203,31 @@ async fn read_key(service: &Service, name: &LockName) -> (FirstHolder, NamedGran
 }
 
 #[tokio::test]
-async fn new_holders_get_a_token_and_releases_a_receipt_from_their_format_on() {
-    for version in [FormatVersion::HISTORY_KEYS, FormatVersion::REDIS_HOLDERS] {
-        let log = Log::open(Options { format_version: Some(version), ..Options::memory() });
-        let (service, ops) = (Service::in_process(Arc::new(log.await.unwrap())), operator());
-        let (a, is_known) = (LockName::new("a").unwrap(), version == FormatVersion::REDIS_HOLDERS);
-        let value =
-            |holder, count| NamedValue { value: [holder].into(), details: Some([count].into()) };
-        let ttl = Duration::from_secs(3600);
-        service.acquire_by_name(&ops, a.clone(), value(1, 1), ttl).await.unwrap().unwrap();
-        for (next, has_new_token) in [(value(1, 2), false), (value(2, 1), is_known)] {
-            let (before, grant) = read_key(&service, &a).await;
-            assert!(service.amend_by_name(&ops, grant, next.clone(), NewTtl::Keep).await.unwrap());
-            let (after, _) = read_key(&service, &a).await;
-            assert_eq!(
-                (after.token > before.token, after.expires_at),
-                (has_new_token, before.expires_at)
-            );
-            assert_eq!(
-                after.redis_key.map(|it| (it.value, it.details)),
-                Some((next.value, next.details))
-            );
-        }
-        let history = service.backend().lock(&a).await.unwrap().history;
-        assert_eq!(history.first().map(|it| it.ended), is_known.then_some(Ended::HandedOver));
-        let (_, grant) = read_key(&service, &a).await;
-        for (request, is_kept) in [([1; 32], is_known), ([2; 32], false)] {
-            service.release_by_name(&ops, grant.clone(), Some(request)).await.unwrap();
-            assert_eq!(service.was_released_by(&ops, &a, request).await.unwrap(), is_kept);
-        }
+async fn new_holders_get_a_token_and_releases_a_receipt() {
+    let (service, ops, a) = (service().await, operator(), LockName::new("a").unwrap());
+    let value =
+        |holder, count| NamedValue { value: [holder].into(), details: Some([count].into()) };
+    let ttl = Duration::from_secs(3600);
+    service.acquire_by_name(&ops, a.clone(), value(1, 1), ttl).await.unwrap().unwrap();
+    for (next, has_new_token) in [(value(1, 2), false), (value(2, 1), true)] {
+        let (before, grant) = read_key(&service, &a).await;
+        assert!(service.amend_by_name(&ops, grant, next.clone(), NewTtl::Keep).await.unwrap());
+        let (after, _) = read_key(&service, &a).await;
+        assert_eq!(
+            (after.token > before.token, after.expires_at),
+            (has_new_token, before.expires_at)
+        );
+        assert_eq!(
+            after.redis_key.map(|it| (it.value, it.details)),
+            Some((next.value, next.details))
+        );
+    }
+    let history = service.backend().lock(&a).await.unwrap().history;
+    assert_eq!(history.first().map(|it| it.ended), Some(Ended::HandedOver));
+    let (_, grant) = read_key(&service, &a).await;
+    for (request, is_kept) in [([1; 32], true), ([2; 32], false)] {
+        service.release_by_name(&ops, grant.clone(), Some(request)).await.unwrap();
+        assert_eq!(service.was_released_by(&ops, &a, request).await.unwrap(), is_kept);
     }
 }
 

@@ -45,7 +45,7 @@ impl Service {
         let (steps, followed) = (Vec::new(), BTreeSet::new());
         let mut search = ChainSearch { service: self, identity, steps, followed, locks_read: 1 };
         search.follow_lock(lock, 0, None).await?;
-        Ok(WaitChain { steps: search.steps })
+        Ok(WaitChain::builder().steps(search.steps).build())
     }
 }
 
@@ -59,22 +59,33 @@ impl ChainSearch<'_> {
         Box::pin(async move {
             let (name, holders) = (lock.name, lock.holders.len());
             let state = if holders == 0 { StepState::Free } else { StepState::Repeated };
-            let step =
-                ChainStep { depth, lock: name, holder: None, waiter, state, more_holders: None };
+            let step = ChainStep::builder()
+                .depth(depth)
+                .lock(name)
+                .holder(None)
+                .waiter(waiter)
+                .state(state)
+                .more_holders(None)
+                .build();
             if holders == 0 || !self.followed.insert(step.lock.clone()) {
                 self.steps.push(step);
                 return Ok(());
             }
             for (count, holder) in (1..=HOLDERS_MAX).zip(lock.holders) {
-                let more_holders =
+                let mut step = step.clone();
+                step.more_holders =
                     (count == HOLDERS_MAX && holders > count).then(|| holders - count);
-                self.follow_holder(holder, ChainStep { more_holders, ..step.clone() }).await?;
+                self.follow_holder(holder, step).await?;
             }
             Ok(())
         })
     }
 
-    async fn follow_holder(&mut self, holder: HolderView, step: ChainStep) -> Result<(), Error> {
+    async fn follow_holder(
+        &mut self,
+        holder: HolderView,
+        mut step: ChainStep,
+    ) -> Result<(), Error> {
         let backend = &self.service.backend;
         let mut waits = backend.waits_of_holder(&step.lock, holder.holder.token).await?;
         // A holder that has just got a member of a pool is about to leave the other queues.
@@ -82,7 +93,8 @@ impl ChainSearch<'_> {
         let mut seen = BTreeSet::new();
         waits.retain(|wait| !is_standby_of_session(wait) && seen.insert(wait.lock.clone()));
         let (index, depth, mut state) = (self.steps.len(), step.depth, StepState::Root);
-        self.steps.push(ChainStep { holder: Some(holder.into()), ..step });
+        step.holder = Some(holder.into());
+        self.steps.push(step);
         for wait in waits {
             if !self.identity.covers(wait.lock.as_str()) || self.locks_read == LOCKS_MAX {
                 state = if state == StepState::Root { StepState::Unknown } else { state };

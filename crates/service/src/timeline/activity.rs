@@ -61,15 +61,14 @@ impl ActivityCounter {
 
     pub(super) fn finish(self) -> Activity {
         let seconds = |millis| Seconds(Duration::from_millis(millis));
-        Activity {
-            step: seconds(self.step_millis),
-            grants: self.grants.into(),
-            waiters: self
-                .waited_millis
-                .map(|millis| millis as f64 / self.step_millis as f64)
-                .into(),
-            longest_wait: self.longest_wait_millis.map(seconds).into(),
-        }
+        Activity::builder()
+            .step(seconds(self.step_millis))
+            .grants(self.grants.into())
+            .waiters(
+                self.waited_millis.map(|millis| millis as f64 / self.step_millis as f64).into(),
+            )
+            .longest_wait(self.longest_wait_millis.map(seconds).into())
+            .build()
     }
 }
 
@@ -84,7 +83,9 @@ mod tests {
         let mut counter = ActivityCounter::new(range, WallTime(13_000));
         counter.add_span(&bare(SpanKind::Wait, WallTime(5_000), Some(WallTime(11_500))));
         counter.add_span(&bare(SpanKind::Wait, WallTime(11_000), None));
-        counter.add_span(&Span { standby: true, ..bare(SpanKind::Wait, WallTime(0), None) });
+        let mut standby = bare(SpanKind::Wait, WallTime(0), None);
+        standby.standby = true;
+        counter.add_span(&standby);
         let activity = counter.finish();
         assert_eq!(activity.waiters[..4], [1.0, 1.5, 1.0, 0.0]);
         let longest = activity.longest_wait.iter().map(|wait| wait.get().as_millis());

@@ -44,7 +44,13 @@ struct QueuedWaits {
 impl LaneBuilder {
     pub(super) fn new(lock: LockView, read_at: WallTime, range: Range) -> Self {
         let (name, purpose) = (lock.name.clone(), lock.purpose.map(Into::into));
-        let lane = Lane { name, purpose, spans: Vec::new(), actions: Vec::new(), truncated: false };
+        let lane = Lane::builder()
+            .name(name)
+            .purpose(purpose)
+            .spans(Vec::new())
+            .actions(Vec::new())
+            .truncated(false)
+            .build();
         let (begun, queued) = Default::default();
         let short = range.length() / SHORT_SPANS_IN_RANGE;
         LaneBuilder { lane, lock, read_at, range, begun, queued, short, last_short: [None; 2] }
@@ -83,7 +89,9 @@ impl LaneBuilder {
             self.lane.truncated = true;
         }
         let LockChange { action, by, reason, .. } = change;
-        self.lane.actions.push(LaneAction { at: at.into(), action: action.into(), by, reason });
+        self.lane.actions.push(
+            LaneAction::builder().at(at.into()).action(action.into()).by(by).reason(reason).build(),
+        );
     }
 
     fn begin_grant(&mut self, token: Token, at: WallTime, under: Option<LockName>) {
@@ -176,8 +184,10 @@ impl LaneBuilder {
         if gap >= self.short {
             return false;
         }
-        let merged = span::bare(span.kind, last.start.min(span.start).0, Some(last_end.max(end).0));
-        *last = Span { count: Some(last.count.unwrap_or(1) + span.count.unwrap_or(1)), ..merged };
+        let mut merged =
+            span::bare(span.kind, last.start.min(span.start).0, Some(last_end.max(end).0));
+        merged.count = Some(last.count.unwrap_or(1) + span.count.unwrap_or(1));
+        *last = merged;
         true
     }
 

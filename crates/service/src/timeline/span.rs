@@ -31,22 +31,22 @@ impl Range {
 
 /// A span without a client.
 pub(super) fn bare(kind: SpanKind, start: WallTime, end: Option<WallTime>) -> Span {
-    Span {
-        kind,
-        start: start.into(),
-        end: end.map(Into::into),
-        count: None,
-        token: None,
-        owner: None,
-        session: None,
-        note: None,
-        under: None,
-        ended: None,
-        by: None,
-        reason: None,
-        standby: false,
-        run: None,
-    }
+    Span::builder()
+        .kind(kind)
+        .start(start.into())
+        .end(end.map(Into::into))
+        .count(None)
+        .token(None)
+        .owner(None)
+        .session(None)
+        .note(None)
+        .under(None)
+        .ended(None)
+        .by(None)
+        .reason(None)
+        .standby(false)
+        .run(None)
+        .build()
 }
 
 /// The grant or wait that a change ends.
@@ -70,50 +70,51 @@ pub(super) fn ended_by(change: LockChange) -> Option<Span> {
     let is_wait = kind == SpanKind::Wait;
     let attributes = change.attributes.map(|boxed| *boxed).unwrap_or_default();
     let run = attributes.run(action == Action::Released).filter(|_| !is_wait);
-    let (run, ended) = (run.map(Into::into), Some(action.into()));
-    let standby = is_wait && attributes.is_standby();
-    let span = bare(kind, at?.before(Duration::from_micros(micros)), at);
-    Some(Span { token, owner, session, note, under, ended, by, reason, standby, run, ..span })
+    let mut span = bare(kind, at?.before(Duration::from_micros(micros)), at);
+    (span.token, span.owner, span.session) = (token, owner, session);
+    (span.note, span.under) = (note, under);
+    (span.ended, span.by, span.reason) = (Some(action.into()), by, reason);
+    (span.standby, span.run) = (is_wait && attributes.is_standby(), run.map(Into::into));
+    Some(span)
 }
 
 /// The grant of a history entry, and the wait before it.
 pub(super) fn of_history(past: HistoryEntry) -> impl Iterator<Item = Span> {
     let (run, standby) = (past.run().map(Into::into), past.attributes.is_standby());
-    let HistoryEntry { token, owner, note, waited, held, ended, at, by, why: reason, .. } = past;
-    let (owner, granted_at) = (Some(owner), at.before(held));
-    let client = Span { token, owner, note, ..bare(SpanKind::Grant, granted_at, Some(at)) };
-    let wait = (!waited.is_zero()).then(|| Span {
-        kind: SpanKind::Wait,
-        start: granted_at.before(waited).into(),
-        end: Some(granted_at.into()),
-        ended: Some(ActionName::Granted),
-        standby,
-        ..client.clone()
+    let HistoryEntry { token, owner, note, waited, held, ended, at, by, why, .. } = past;
+    let granted_at = at.before(held);
+    let mut grant = bare(SpanKind::Grant, granted_at, Some(at));
+    (grant.token, grant.owner, grant.note) = (token, Some(owner), note);
+    let wait = (!waited.is_zero()).then(|| {
+        let mut wait = grant.clone();
+        (wait.start, wait.end) = (granted_at.before(waited).into(), Some(granted_at.into()));
+        (wait.kind, wait.ended, wait.standby) =
+            (SpanKind::Wait, Some(ActionName::Granted), standby);
+        wait
     });
-    wait.into_iter().chain([Span { ended: Some(ended.action().into()), by, reason, run, ..client }])
+    (grant.ended, grant.by, grant.reason, grant.run) = (Some(ended.action().into()), by, why, run);
+    wait.into_iter().chain([grant])
 }
 
 /// The grants that had not ended when a lock was read.
 pub(super) fn grants(lock: &LockView, read_at: WallTime) -> impl Iterator<Item = Span> {
-    lock.holders.iter().map(move |HolderView { holder, under, .. }| Span {
-        token: Some(holder.token),
-        owner: Some(holder.owner.clone()),
-        session: holder.session,
-        note: holder.note.clone(),
-        under: under.clone(),
-        ..bare(SpanKind::Grant, read_at.before(holder.held_for), None)
+    lock.holders.iter().map(move |HolderView { holder, under, .. }| {
+        let mut span = bare(SpanKind::Grant, read_at.before(holder.held_for), None);
+        (span.owner, span.session) = (Some(holder.owner.clone()), holder.session);
+        (span.token, span.note, span.under) =
+            (Some(holder.token), holder.note.clone(), under.clone());
+        span
     })
 }
 
 /// The waits that had not ended when a lock was read.
 pub(super) fn waits(lock: &LockView, read_at: WallTime) -> impl Iterator<Item = Span> {
-    lock.queue.iter().map(move |waiter: &WaiterView| Span {
-        owner: Some(waiter.owner.clone()),
-        session: waiter.session,
-        note: waiter.note.clone(),
-        under: waiter.under.clone(),
-        standby: waiter.is_standby,
-        ..bare(SpanKind::Wait, read_at.before(waiter.waited), None)
+    lock.queue.iter().map(move |waiter: &WaiterView| {
+        let mut span = bare(SpanKind::Wait, read_at.before(waiter.waited), None);
+        (span.owner, span.session) = (Some(waiter.owner.clone()), waiter.session);
+        (span.note, span.under) = (waiter.note.clone(), waiter.under.clone());
+        span.standby = waiter.is_standby;
+        span
     })
 }
 

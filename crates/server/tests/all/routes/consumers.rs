@@ -75,7 +75,7 @@ async fn a_reader_stores_cursors_under_its_prefixes_up_to_its_share() {
 async fn long_cursors_count_toward_the_limit() {
     let api = over_a_database().await;
     let cursor = "x".repeat(8 * 1024);
-    let value = ConsumerRequest { cursor }.to_value().unwrap();
+    let value = ConsumerRequest::new(cursor).to_value().unwrap();
     for number in 0..1_000 {
         let key = RowKey::new(format!("{number}")).unwrap();
         let write = WriteRow {

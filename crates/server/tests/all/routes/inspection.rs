@@ -2,7 +2,6 @@
 
 use http::Method;
 use serde_json::{Value, json};
-use tenure_core::FormatVersion;
 
 use super::tables::{over_a_database, send};
 use super::{Api, Reply};
@@ -269,23 +268,6 @@ async fn leader_that_waits_for_another_lock_is_no_standby(api: Api) {
     assert_eq!(ended_wait(&timeline).expect("it was found")["standby"], Value::Null);
 }
 
-#[tokio::test]
-async fn format_without_sections_shows_jobs_and_elections() {
-    for store in [None, Some("memory:")] {
-        let start = || {
-            Api::start_with("", move |config| {
-                config.store = store.map(|url| url.parse().unwrap());
-                config.format_version = Some(FormatVersion::END_DELAY);
-            })
-        };
-        standby_is_no_waiter(start().await).await;
-        failed_job_is_listed_and_allowed_again(start().await).await;
-        if store.is_none() {
-            leader_that_waits_for_another_lock_is_no_standby(start().await).await;
-        }
-    }
-}
-
 async fn own_note_of_a_job_is_no_outcome(api: Api) {
     let run = json!({"owner": "once-1", "note": "failed: retry payments"});
     let lease = &acquire(&api, "nightly", run).await["lease"];
@@ -312,6 +294,9 @@ async fn failed_job_is_listed_and_allowed_again(api: Api) {
     assert_eq!(api.post("/v1/locks/nightly/release", json!({"lease": lease})).await.status, 200);
     let jobs = &api.get("/v1/locks?state=job").await.json["locks"];
     assert_eq!(each(jobs, "/last_run/run"), json!([{"outcome": "failed", "exit_status": 3}]));
+    let lock = api.get("/v1/locks/nightly").await.json;
+    assert!(lock["last_run"]["key"].is_string() && lock["history"][0]["key"].is_string());
+    assert_eq!(jobs[0]["last_run"].get("key"), None, "a list shows no keys");
     assert_eq!(allow().await.json["opened"], true);
     assert_eq!(allow().await.json, json!({"broken": 0, "next_granted": false}));
     assert_eq!(each(&api.get("/v1/locks?state=job").await.json["locks"], "/opens_in"), json!([0]));

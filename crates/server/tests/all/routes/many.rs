@@ -41,6 +41,21 @@ async fn a_list_of_one_lock_is_answered_with_a_list() {
 }
 
 #[tokio::test]
+async fn only_a_single_release_lists_the_locks() {
+    let api = Api::start().await;
+    let (id, session) = api.session().await;
+    let both = json!({"locks": [{"name": "a"}, {"name": "b"}], "session": session});
+    let release =
+        async || json!({"lease": api.post("/v1/acquire", both.clone()).await.json["lease"]});
+    let released = api.post("/v1/release", release().await).await.json;
+    assert_eq!(released["locks"][1]["name"], "b");
+    let batch = json!({"session": session, "requests": [release().await]});
+    let results = api.post(&format!("/v1/sessions/{id}/release"), batch).await.json;
+    let released = &results["results"][0]["release"];
+    assert_eq!((&released["released"], released.get("locks")), (&json!(true), None));
+}
+
+#[tokio::test]
 async fn each_of_many_leases_gets_its_own_result() {
     let api = Api::start().await;
     let (a, b) = (api.take("a").await, api.take("b").await);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tenure_api::{AcquireRequest, ReleaseRequest, Seconds};
+use tenure_api::Seconds;
 use tenure_database::{Database, Options, Scope};
 use tenure_runtime::TokioRuntime;
 use tenure_store::{Interceptor, Memory, Request, StoreError, intercept};
@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::Service;
-use crate::requests::tests::{acquire, operator};
+use crate::requests::tests::{acquire, operator, release};
 
 const READ_DELAY: Duration = Duration::from_secs(2);
 
@@ -51,9 +51,11 @@ async fn grant_is_not_delayed_by_the_read_of_its_queue_position() {
     let service = Service::in_process(Arc::new(Database::open(options).await.unwrap()));
     let ops = operator();
     let held = service.acquire(&ops, acquire("a")).await.unwrap();
-    let (wait, hold) = (Some(Seconds::from_secs(60)), Some(Seconds(Duration::from_millis(100))));
+    let mut request = acquire("a");
+    (request.wait, request.hold) =
+        (Some(Seconds::from_secs(60)), Some(Seconds(Duration::from_millis(100))));
     let waiter = async {
-        let granted = service.acquire(&ops, AcquireRequest { wait, hold, ..acquire("a") }).await;
+        let granted = service.acquire(&ops, request).await;
         granted.map(|_| Instant::now())
     };
     let holder = async {
@@ -61,8 +63,7 @@ async fn grant_is_not_delayed_by_the_read_of_its_queue_position() {
         tokio::time::sleep(Duration::from_millis(50)).await;
         read.is_next.store(true, Ordering::Relaxed);
         read.has_begun.notified().await;
-        let release = ReleaseRequest { lease: held.lease, ..ReleaseRequest::default() };
-        service.release(&ops, release).await.unwrap();
+        service.release(&ops, release(held.lease)).await.unwrap();
         Instant::now()
     };
     let (granted_at, released_at) = tokio::join!(waiter, holder);

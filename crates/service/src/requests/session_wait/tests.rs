@@ -3,7 +3,7 @@
 use std::future::poll_fn;
 use std::sync::Arc;
 
-use tenure_api::{AcquireRequest, Code, ReleaseRequest};
+use tenure_api::{Code, OpenSessionRequest, ReleaseRequest};
 use tenure_core::{RequestId, SessionHandle};
 use tenure_database::{Database, Options, Scope};
 use tenure_log::Log;
@@ -12,7 +12,7 @@ use tenure_store::Memory;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::requests::tests::{acquire, operator};
+use crate::requests::tests::{acquire, operator, release};
 
 const HOLD: Seconds = Seconds::from_secs(20);
 const LONG: Seconds = Seconds::from_secs(600);
@@ -30,7 +30,8 @@ async fn over_database(store: &Memory) -> Service {
 
 /// A new session, and its first wait.
 async fn open(service: &Service) -> (SessionHandle, SessionWaitRequest) {
-    let request = OpenSessionRequest { ttl: Some(LONG), ..OpenSessionRequest::default() };
+    let mut request = OpenSessionRequest::default();
+    request.ttl = Some(LONG);
     let session = service.open_session(&operator(), request).await.unwrap().session;
     (session, SessionWaitRequest::new(session, service.backend.cursor().to_string(), HOLD))
 }
@@ -38,15 +39,12 @@ async fn open(service: &Service) -> (SessionHandle, SessionWaitRequest) {
 /// Queues the session behind a holder. Returns the holder's release.
 async fn queue(service: &Service, session: SessionHandle) -> ReleaseRequest {
     let held = service.acquire(&operator(), acquire("a")).await.unwrap();
-    let request = AcquireRequest {
-        session: Some(session),
-        request_id: Some(RequestId::new("waiter-0123456789abcdef").unwrap()),
-        wait: Some(LONG),
-        hold: Some(Seconds::ZERO),
-        ..acquire("a")
-    };
+    let mut request = acquire("a");
+    request.request_id = Some(RequestId::new("waiter-0123456789abcdef").unwrap());
+    (request.session, request.wait, request.hold) =
+        (Some(session), Some(LONG), Some(Seconds::ZERO));
     assert_eq!(service.acquire(&operator(), request).await.unwrap_err().code, Code::Waiting);
-    ReleaseRequest { lease: held.lease, ..ReleaseRequest::default() }
+    release(held.lease)
 }
 
 #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tenure_api::{AcquireRequest, Code, Seconds};
+use tenure_api::{Code, Seconds};
 use tenure_core::LockName;
 use tenure_database::{Database, Options, Scope};
 use tenure_runtime::TokioRuntime;
@@ -42,7 +42,8 @@ async fn request_for_a_chain_catches_up_and_samples_for_incidents_do_not() {
     service.acquire(&ops, acquire("a")).await.unwrap();
     catch_ups.0.store(0, Ordering::Relaxed);
 
-    let waiter = AcquireRequest { wait: Some(Seconds::from_secs(10)), ..acquire("a") };
+    let mut waiter = acquire("a");
+    waiter.wait = Some(Seconds::from_secs(10));
     tokio::select! {
         result = service.acquire(&ops, waiter) => assert_eq!(result.unwrap_err().code, Code::TimedOut),
         () = recorder.run(&service) => unreachable!("it works until it is dropped"),

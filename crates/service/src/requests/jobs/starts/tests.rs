@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::json;
-use tenure_api::{Grant, JobStart, OpenSessionRequest, ReleaseRequest, Seconds, StartJobRequest};
+use tenure_api::{Grant, JobStart, OpenSessionRequest, Seconds, StartJobRequest};
 use tenure_core::{LockName, SessionHandle};
 use tenure_log::{Log, Options};
 
 use super::UNHELD_RETRY_DELAY;
-use crate::requests::tests::{acquire, operator};
+use crate::requests::tests::{acquire, operator, release};
 use crate::{Host, Service};
 
 const PAUSE: Option<Seconds> = Some(Seconds(UNHELD_RETRY_DELAY));
@@ -49,8 +49,7 @@ impl BlockedJob {
     }
 
     async fn release(&self) {
-        let request = ReleaseRequest { lease: self.held.lease, ..ReleaseRequest::default() };
-        self.service.release(&operator(), request).await.unwrap();
+        self.service.release(&operator(), release(self.held.lease)).await.unwrap();
     }
 }
 
