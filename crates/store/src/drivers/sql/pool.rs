@@ -26,7 +26,8 @@ use crate::error::StoreError;
 /// Connections that were idle for longer are closed: a firewall may have dropped them.
 const IDLE_MAX: Duration = Duration::from_secs(120);
 
-/// Delay before a request tries again to open a connection, while the pool has others.
+/// The time between two logins of a pool after one has failed, while the pool has other connections. A refused login costs
+/// both sides as much processor time as a successful one.
 const REOPEN_DELAY: Duration = Duration::from_millis(250);
 
 /// Attempts of a write that the database rolled back because of concurrent transactions.
@@ -102,6 +103,8 @@ pub(crate) struct Pool<C: Connect> {
     /// One for each further connection that may be opened.
     vacancies: Arc<Semaphore>,
     idle: Arc<Idle<C::Connection>>,
+    /// When the next login may begin. `None`: the last one has succeeded.
+    reopen_at: Arc<Mutex<Option<Instant>>>,
     /// Held while the pool may exceed its limit by one connection.
     #[cfg(any(feature = "mysql", feature = "postgres"))]
     extension: Arc<Semaphore>,
@@ -175,6 +178,7 @@ impl<C: Connect> Pool<C> {
                 clears: AtomicU64::new(0),
                 open_count: Arc::default(),
             }),
+            reopen_at: Arc::default(),
             #[cfg(any(feature = "mysql", feature = "postgres"))]
             extension: Arc::new(Semaphore::new(1)),
         }
@@ -246,15 +250,31 @@ impl<C: Connect> Pool<C> {
 
     /// A failure counts only if the pool has no connection that could become idle.
     async fn open_until(&self, deadline: Instant) -> Result<Open<C::Connection>, ConnectError> {
-        loop {
-            let opened = timeout_at(deadline, self.open()).await;
-            let opened = opened.map_err(|_| no_connection_within(self.timeout))?;
-            let retry_at = Instant::now() + REOPEN_DELAY;
-            let has_others = Arc::strong_count(&self.idle.open_count) > 1;
-            if opened.is_ok() || !has_others || retry_at >= deadline {
-                return opened;
+        let mut failure = no_connection_within(self.timeout);
+        while let Ok(opened) = timeout_at(deadline, self.open()).await {
+            match opened {
+                Err(error) if self.has_connections() => failure = error,
+                opened => return opened,
             }
-            sleep_until(retry_at).await;
+        }
+        Err(failure)
+    }
+
+    fn has_connections(&self) -> bool {
+        Arc::strong_count(&self.idle.open_count) > 1
+    }
+
+    /// Returns when a login may begin.
+    async fn await_login_turn(&self) {
+        while self.has_connections() {
+            let (now, mut due) = (Instant::now(), None);
+            match &mut *self.reopen_at.lock() {
+                Some(at) if *at > now => due = Some(*at),
+                Some(at) => *at = now + REOPEN_DELAY,
+                None => {}
+            }
+            let Some(due) = due else { return };
+            sleep_until(due).await;
         }
     }
 
@@ -262,14 +282,17 @@ impl<C: Connect> Pool<C> {
     async fn open(&self) -> Result<Open<C::Connection>, ConnectError> {
         let vacancy = self.vacancies.clone().acquire_owned().await;
         let vacancy = vacancy.expect("the pool's semaphore is never closed");
+        self.await_login_turn().await;
         let connect = self.connect.clone();
         let idle = self.idle.clone();
+        let reopen_at = self.reopen_at.clone();
         let timeout = self.timeout;
         let clears = idle.clears.load(Ordering::Relaxed);
         let (sender, receiver) = oneshot::channel();
         tokio::spawn(async move {
             let target = connect.target();
             let connected = connect_within(&*connect, timeout).await;
+            *reopen_at.lock() = connected.is_err().then(|| Instant::now() + REOPEN_DELAY);
             let opened = connected.map(|connection| Open {
                 connection,
                 target,
@@ -381,6 +404,7 @@ mod tests {
     #[derive(Default)]
     struct SlowDatabase {
         opened: AtomicUsize,
+        refused: AtomicUsize,
         is_full: AtomicBool,
         is_silent: AtomicBool,
     }
@@ -391,6 +415,7 @@ mod tests {
 
         async fn connect(&self) -> Result<usize, ConnectError> {
             if self.is_full.load(Ordering::Relaxed) {
+                self.refused.fetch_add(1, Ordering::Relaxed);
                 return Err(ConnectError::Unsuitable("too many connections".into()));
             }
             if self.is_silent.load(Ordering::Relaxed) {
@@ -458,6 +483,19 @@ mod tests {
         let began = Instant::now();
         assert!(matches!(pool.take().await, Err(ConnectError::Unsuitable(_))));
         assert_eq!(began.elapsed(), Duration::ZERO);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn full_database_gets_four_logins_a_second_however_many_requests_wait() {
+        let pool = pool_with_one_idle(10).await;
+        pool.connect.is_full.store(true, Ordering::Relaxed);
+        join_all((0..100).map(|_| request(&pool))).await;
+        let (refused, seconds) = (pool.connect.refused.load(Ordering::Relaxed), 5);
+        assert!((3 * seconds..=4 * seconds + 9).contains(&refused), "{refused}");
+
+        pool.connect.is_full.store(false, Ordering::Relaxed);
+        join_all((0..100).map(|_| request(&pool))).await;
+        assert_eq!(pool.connect.opened.load(Ordering::Relaxed), 10);
     }
 
     #[tokio::test(start_paused = true)]
