@@ -1,4 +1,4 @@
-//! Checks that programs and data of earlier versions work with the present one.
+//! Checks that the programs of the last release, and the data of all releases, work with the present code.
 
 mod baseline;
 mod deselected;
@@ -12,11 +12,13 @@ use std::path::Path;
 use crate::pytest::Pytest;
 use crate::tools::{self, GO, JDK, MAVEN, NODE, NPM, OPENSSL, Tool};
 use crate::{Outcome, python, rust_tests, soak, torture};
-use baseline::{Baseline, EARLY_BUILD, FORMAT_8_RELEASE, FORMAT_9_RELEASE, RELEASE, SUITE};
+use baseline::{Baseline, SUITE};
 pub(crate) use libraries::is_redundant;
 
 pub(crate) const TOOLS: &[Tool] =
     &[Tool::Program("git", "git"), Tool::Database("postgres"), GO, JDK, MAVEN, NODE, NPM, OPENSSL];
+
+const FROZEN_TESTS: &str = "tests/test_frozen.py";
 
 /// How much of a part runs.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,33 +31,29 @@ enum Extent {
 struct Part {
     name: &'static str,
     check: fn(&Baseline, Extent) -> Outcome,
-    /// The commits that it checks with `--all`.
-    baselines: &'static [&'static str],
 }
 
-const RECENT: &[&str] = &[RELEASE, FORMAT_9_RELEASE, FORMAT_8_RELEASE];
-const ALL: &[&str] = &[RELEASE, FORMAT_9_RELEASE, FORMAT_8_RELEASE, EARLY_BUILD];
-
 const QUICK_PARTS: &[Part] = &[
-    Part { name: "drivers", check: drivers::test, baselines: RECENT },
-    Part { name: "rust", check: rust_workspace::test, baselines: RECENT },
-    Part { name: "python", check: libraries::test_python, baselines: ALL },
-    Part { name: "java", check: libraries::test_java, baselines: RECENT },
-    Part { name: "go", check: libraries::test_go, baselines: RECENT },
-    Part { name: "typescript", check: libraries::test_typescript, baselines: RECENT },
+    Part { name: "data", check: open_frozen_data },
+    Part { name: "drivers", check: drivers::test },
+    Part { name: "rust", check: rust_workspace::test },
+    Part { name: "python", check: libraries::test_python },
+    Part { name: "java", check: libraries::test_java },
+    Part { name: "go", check: libraries::test_go },
+    Part { name: "typescript", check: libraries::test_typescript },
 ];
 /// These need their name, or `--all`.
 const SLOW_PARTS: &[Part] = &[
-    Part { name: "rust-api", check: rust_api::check, baselines: ALL },
-    Part { name: "programs", check: test_programs, baselines: ALL },
-    Part { name: "faults", check: inject_faults, baselines: ALL },
-    Part { name: "upgrade", check: upgrade, baselines: RECENT },
+    Part { name: "rust-api", check: rust_api::check },
+    Part { name: "programs", check: test_programs },
+    Part { name: "faults", check: inject_faults },
+    Part { name: "upgrade", check: upgrade },
 ];
 
 /// Runs the named parts, or all of an extent, also after one has failed. `build` only makes what the quick parts need.
 ///
 /// # Errors
-/// If the history lacks a baseline, or with each part that has failed.
+/// If the history lacks the last release, or with each part that has failed.
 pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
     let extent = if arguments.contains(&"--all") { Extent::All } else { Extent::Quick };
     let names: Vec<&str> = arguments.iter().copied().filter(|it| *it != "--all").collect();
@@ -64,10 +62,10 @@ pub(crate) fn run(root: &Path, arguments: &[&str]) -> Outcome {
         let parts = known.join(" | ");
         return Err(format!("usage: cargo xtask compatibility build | [--all] [{parts}]..."));
     }
-    let release = Baseline::find(root, RELEASE)?;
+    let release = Baseline::find(root)?;
     tools::provide(TOOLS)?;
     rust_tests::build_program(root)?;
-    if names == ["build"] { build(&release) } else { run_parts(root, &names, extent) }
+    if names == ["build"] { build(&release) } else { run_parts(&release, &names, extent) }
 }
 
 /// Compiles the drivers and the Rust tests. `ci` does this early, with a low priority.
@@ -79,26 +77,26 @@ fn build(release: &Baseline) -> Outcome {
     drivers::build(release).map(drop)
 }
 
-fn run_parts(root: &Path, names: &[&str], extent: Extent) -> Outcome {
+fn run_parts(release: &Baseline, names: &[&str], extent: Extent) -> Outcome {
     let mut failures = Vec::new();
     let slow = if names.is_empty() && extent == Extent::Quick { &[] } else { SLOW_PARTS };
     let is_chosen = |part: &&Part| names.is_empty() || names.contains(&part.name);
     for part in QUICK_PARTS.iter().chain(slow).filter(is_chosen) {
-        for commit in if extent == Extent::All { part.baselines } else { &[RELEASE] } {
-            let baseline = Baseline::find(root, commit)?;
-            let title = format!("compatibility {} with {}", part.name, baseline.name());
-            println!("{title}");
-            failures
-                .extend((part.check)(&baseline, extent).err().map(|why| format!("{title}: {why}")));
-        }
+        let title = format!("compatibility {}", part.name);
+        println!("{title}");
+        failures.extend((part.check)(release, extent).err().map(|why| format!("{title}: {why}")));
     }
     if failures.is_empty() { Ok(()) } else { Err(failures.join("\n")) }
+}
+
+fn open_frozen_data(baseline: &Baseline, _: Extent) -> Outcome {
+    install_suite(baseline)?.test(FROZEN_TESTS, &[])
 }
 
 /// Compares the output of both programs, and lets each open the data of the other.
 fn test_programs(baseline: &Baseline, _: Extent) -> Outcome {
     let old = format!("--old-program={}", baseline.build_program()?.display());
-    install_suite(baseline)?.test("tests", &[&old])
+    install_suite(baseline)?.test("tests", &[&old, &format!("--ignore-glob=*/{FROZEN_TESTS}")])
 }
 
 fn inject_faults(baseline: &Baseline, _: Extent) -> Outcome {
@@ -113,7 +111,7 @@ fn upgrade(baseline: &Baseline, _: Extent) -> Outcome {
 fn install_suite(baseline: &Baseline) -> Result<Pytest, String> {
     let root = &baseline.repository;
     let suite = python::suite(root, SUITE)?;
-    Baseline::find(root, RELEASE)?.make_once("suite", &baseline.suite_digest()?, |done| {
+    baseline.make_once("suite", &baseline.suite_digest()?, |done| {
         suite.test("public_tests/tests.py", &[]).and_then(|()| baseline::write(done, ""))
     })?;
     Ok(suite)

@@ -68,8 +68,8 @@ usage: cargo xtask COMMAND
   linearizability [--all]   test the checker of histories, also on real nodes; --all adds more faults, and injected bugs
   database-faults [--all]   inject faults into PostgreSQL and MariaDB under real servers; --all into six databases, 106 times
   compatibility [--all] [PART...]
-                            run the last release's drivers and tests with the present server and libraries; needs the git history;
-                            --all adds its slow tests, the Rust interface, output, data, mixed clusters and earlier releases
+                            open the data of all releases, and run the last release's drivers and tests; needs the git history;
+                            --all adds its slow tests, the Rust interface, output and mixed clusters
   compatibility build       only compile the last release's drivers and Rust tests
   features [build]          use the Rust libraries in a program that enables awkward features of their dependencies; or only build it
   openstack                 run the recipes for OpenStack in its own programs

@@ -9,7 +9,7 @@ pytest.register_assert_rewrite("output", "shell")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
-    parser.addoption("--old-program", required=True, help="the program of the earlier version")
+    parser.addoption("--old-program", help="the program of the last release, which all but test_frozen.py need")
 
 
 @pytest.fixture(scope="session")

@@ -43,12 +43,18 @@ def _fields(value: Any, path: str) -> set[str]:
     if isinstance(value, dict):
         return {path}.union(*(_fields(item, f"{path}/{name}") for name, item in value.items()))
     if isinstance(value, list):
-        # Earlier versions store no incident for a failed run.
-        if path.endswith("/incidents"):
-            value = [incident for incident in value if incident["ended"] != "released"]
         return {f"{path} has {len(value)}"}.union(
             *(_fields(item, f"{path}/{index}") for index, item in enumerate(value))
         )
     if path.rpartition("/")[2] in VARYING_FIELDS:
         return {f"{path} is {'number' if isinstance(value, int | float) else type(value).__name__}"}
     return {f"{path} = {masked(value) if isinstance(value, str) else value!r}"}
+
+
+def leaves(value: Any, path: str = "") -> dict[str, Any]:
+    """Each plain value in JSON, and the length of each list, by its path."""
+    if isinstance(value, dict):
+        return {inner: leaf for name, item in value.items() for inner, leaf in leaves(item, f"{path}/{name}").items()}
+    if isinstance(value, list):
+        return {f"{path}/length": len(value), **leaves(dict(enumerate(value)), path)}
+    return {path: value}

@@ -14,13 +14,6 @@ LINES = Path(__file__).with_name("commands.txt").read_text().splitlines()
 COMMANDS = [line.split(" ", 1) for line in LINES if line and not line.startswith("#")]
 # Their output can gain lines, and columns at the end.
 GROWING = ("tenure version", "tenure status", "tenure cluster status")
-# Earlier programs call the lock of a job unavailable between its runs, although a plain request gets it.
-CORRECTED = {
-    "tenure why failing": (
-        "unavailable for another DURATION (interval or lock delay)",
-        "not held; its job is due in DURATION",
-    ),
-}
 
 Transcript = list[tuple[int, str]]
 
@@ -56,7 +49,5 @@ def test_result_is_the_same(before: Transcript, after: Transcript, index: int) -
         new_lines = (new.split() for new in masked(new_text).splitlines())
         for words in map(str.split, masked(old_text).splitlines()):
             assert any(new[: len(words)] == words for new in new_lines), f"{words} is not in:\n{new_text}"
-    elif line in CORRECTED:
-        assert masked(new_text) in (masked(old_text), masked(old_text).replace(*CORRECTED[line]))
     else:
         assert masked(new_text) == masked(old_text)

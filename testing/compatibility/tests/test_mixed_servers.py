@@ -8,13 +8,14 @@ from typing import Any
 
 import pytest
 
+from content import Content
 from harness.databases import Postgres
 from harness.waiting import eventually
 from shell import Shell
-from test_data import Content, assert_refused_only_if_newer, format_version
+from test_data import assert_refused_only_if_newer, format_version
 
 LOCK = "locks/busy"
-# Of shared holders, and of waiters: enough for the pages of format version 9.
+# Of shared holders, and of waiters: enough for pages.
 COUNT = 40
 HISTORY_MAX = 8
 HOUR = 3600
@@ -100,7 +101,7 @@ def change_in_turn(lock: BusyLock, content: Content, first: Shell, second: Shell
 def test_busy_lock_outlasts_an_upgrade(old: Path, new: Path, tmp_path: Path, store: str) -> None:
     earlier, present, latest = Shell(old, tmp_path), Shell(new, tmp_path), format_version(new)
     with earlier.serve(store) as old_server:
-        content = Content(old_server, "first", old)
+        content = Content.store(old_server, "first")
         with present.serve(store) as new_server:
             lock = BusyLock(old_server, new_server)
             change_in_turn(lock, content, old_server, new_server)

@@ -1,4 +1,4 @@
-//! An earlier version. It comes from the git history, and what is built of it stays in `target/compatibility`.
+//! The last release. It comes from the git history, and what is built of it stays in `target/compatibility`.
 
 use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,15 +11,9 @@ pub(super) const SUITE: &str = "testing/compatibility";
 
 /// The last release.
 pub(super) const RELEASE: &str = "7137d38f08c4e3b219d027a24d0a432ea48da1e0";
-/// The last release with format version 9.
-pub(super) const FORMAT_9_RELEASE: &str = "d57079c4fec183e86dd9b646fe7ef7aa994ab3f3";
-/// The last release with format version 8.
-pub(super) const FORMAT_8_RELEASE: &str = "815a5ace98fc34aeb1a393d270b1040412da3bc3";
-/// The last build with format version 4.
-pub(super) const EARLY_BUILD: &str = "fff79699daa09ffa7ee597eed9d1033491985596";
+const NAME: &str = RELEASE.split_at(8).0;
 
 pub(super) struct Baseline {
-    pub(super) commit: &'static str,
     /// The checkout of the present version.
     pub(super) repository: PathBuf,
     /// For all that is made of it.
@@ -29,20 +23,15 @@ pub(super) struct Baseline {
 impl Baseline {
     /// # Errors
     /// If the history lacks the commit, with what to do.
-    pub(super) fn find(root: &Path, commit: &'static str) -> Result<Self, String> {
-        let name = &commit[..8];
-        git(root, &["cat-file", "-e", commit]).map_err(|_| {
+    pub(super) fn find(root: &Path) -> Result<Self, String> {
+        git(root, &["cat-file", "-e", RELEASE]).map_err(|_| {
             format!(
-                "the commit {name} is not in the git history: use a clone of the repository, and in a shallow one run \
-                 `git fetch --depth=1 origin {commit}` or `git fetch --unshallow`"
+                "the commit {NAME} is not in the git history: use a clone of the repository, and in a shallow one run \
+                 `git fetch --depth=1 origin {RELEASE}` or `git fetch --unshallow`"
             )
         })?;
-        let directory = program_path("compatibility", name);
-        Ok(Baseline { commit, repository: root.to_owned(), directory })
-    }
-
-    pub(super) fn name(&self) -> &str {
-        &self.commit[..8]
+        let directory = program_path("compatibility", NAME);
+        Ok(Baseline { repository: root.to_owned(), directory })
     }
 
     /// Returns a path in its directory, after [`once::make`].
@@ -61,7 +50,8 @@ impl Baseline {
         let suite = self.repository.join(SUITE);
         let mut hasher = DefaultHasher::new();
         for file in list_files(&suite)? {
-            read(&suite.join(file))?.hash(&mut hasher);
+            let path = suite.join(file);
+            fs::read(&path).map_err(at(&path))?.hash(&mut hasher);
         }
         pins::TEXT.hash(&mut hasher);
         Ok(hasher.finish().to_string())
@@ -74,7 +64,7 @@ impl Baseline {
         fs::create_dir_all(&source).map_err(at(&source))?;
         // If git fails, so does tar.
         let mut extract = shell(&self.repository, r#"git archive "$COMMIT" | tar -xC "$SOURCE""#);
-        extract.env("COMMIT", self.commit).env("SOURCE", &source);
+        extract.env("COMMIT", RELEASE).env("SOURCE", &source);
         run_command(extract).map(|()| source)
     }
 
@@ -95,8 +85,8 @@ impl Baseline {
 }
 
 /// Gives the crates of a workspace a version of their own. Otherwise cargo would take them for the present ones.
-pub(super) fn with_other_version(manifest: &str, baseline: &str) -> String {
-    manifest.replacen("\nversion = \"", &format!("\nversion = \"0.0.0-baseline-{baseline}."), 1)
+pub(super) fn with_other_version(manifest: &str) -> String {
+    manifest.replacen("\nversion = \"", &format!("\nversion = \"0.0.0-baseline-{NAME}."), 1)
 }
 
 pub(super) fn read(path: &Path) -> Result<String, String> {
@@ -114,7 +104,7 @@ mod tests {
     #[test]
     fn missing_history_is_explained() {
         let copy = tempfile::tempdir().unwrap();
-        let error = Baseline::find(copy.path(), RELEASE).err().unwrap();
+        let error = Baseline::find(copy.path()).err().unwrap();
         assert!(error.contains("git fetch --unshallow"));
     }
 }

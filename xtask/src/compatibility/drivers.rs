@@ -3,10 +3,9 @@
 use std::path::PathBuf;
 
 use super::baseline::{Baseline, read, with_other_version, write};
-use super::deselected::AWAIT_STOP;
 use super::{Extent, install_suite, rust_workspace};
 use crate::conformance::CLIENTS;
-use crate::step::{read_output, run_command, shell};
+use crate::step::read_output;
 use crate::{Outcome, clients, turn};
 
 /// Runs each scenario with one of the clients. With [`Extent::All`], each with all, and those of the command line.
@@ -27,7 +26,7 @@ pub(super) fn test(baseline: &Baseline, extent: Extent) -> Outcome {
 /// Builds the drivers but Rust's, once. Returns the source in which they are.
 pub(super) fn build(baseline: &Baseline) -> Result<PathBuf, String> {
     let source = extract(baseline)?;
-    baseline.make_once("built-drivers", AWAIT_STOP, |done| {
+    baseline.make_once("built-drivers", "", |done| {
         CLIENTS.iter().try_for_each(|client| clients::build_driver(&source, client))?;
         write(done, "")
     })?;
@@ -36,10 +35,9 @@ pub(super) fn build(baseline: &Baseline) -> Result<PathBuf, String> {
 
 /// The source of the drivers and their libraries.
 pub(super) fn extract(baseline: &Baseline) -> Result<PathBuf, String> {
-    baseline.make_once("drivers", AWAIT_STOP, |source| {
+    baseline.make_once("drivers", "", |_| {
         let manifest = baseline.extract("drivers")?.join("Cargo.toml");
-        run_command(shell(source, AWAIT_STOP))?;
-        write(&manifest, &with_other_version(&read(&manifest)?, baseline.name()))
+        write(&manifest, &with_other_version(&read(&manifest)?))
     })
 }
 

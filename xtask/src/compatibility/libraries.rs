@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::baseline::{Baseline, EARLY_BUILD, RELEASE, read};
+use super::baseline::{Baseline, RELEASE, read};
 use super::deselected::{
-    EARLY_PYTHON_TESTS, OUTDATED_GO_TESTS, OUTDATED_PYTHON_TESTS, OUTDATED_TYPESCRIPT_TESTS,
-    REFUSED_PREFIX, RESULTS_OF_RUNS, UNSHARED_ACQUIRES,
+    OUTDATED_GO_TESTS, OUTDATED_JAVA_TESTS, OUTDATED_PYTHON_TESTS, OUTDATED_TYPESCRIPT_TESTS,
+    RESULTS_OF_RUNS,
 };
 use super::{Extent, install_suite};
 use crate::step::{
@@ -58,8 +58,7 @@ pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<Pat
         let old = source.join(library.directory);
         remove.arg(&old).env("GOFLAGS", "-buildvcs=false");
         run_command(remove)?;
-        let script = format!("{UNSHARED_ACQUIRES}\n{RESULTS_OF_RUNS}");
-        find(&old, &["-name", "*.rs", "-exec", "sed", "-i", &script, "{}", "+"]).map(drop)
+        find(&old, &["-name", "*.rs", "-exec", "sed", "-i", RESULTS_OF_RUNS, "{}", "+"]).map(drop)
     })
 }
 
@@ -72,12 +71,6 @@ pub(super) fn test_python(baseline: &Baseline, extent: Extent) -> Outcome {
         pytest.args(["--numprocesses=6", "-k", "not ten_thousand"]);
     } else {
         tools::provide(python::TOOLS)?;
-    }
-    if baseline.commit == EARLY_BUILD {
-        for (test, reason) in EARLY_PYTHON_TESTS {
-            println!("left out: {test}: {reason}");
-            pytest.args(["--deselect", test]);
-        }
     }
     run_in(&package, pytest)
 }
@@ -114,6 +107,7 @@ pub(super) fn test_typescript(baseline: &Baseline, extent: Extent) -> Outcome {
 pub(super) fn test_java(baseline: &Baseline, _: Extent) -> Outcome {
     let mut maven = Command::new("mvn");
     maven.args(["--batch-mode", "--no-transfer-progress", "-DfailIfNoTests", "test"]);
+    maven.arg(format!("-Dtest=*Test,{OUTDATED_JAVA_TESTS}"));
     run_in(&with_present_library(baseline, &JAVA)?, maven)
 }
 
@@ -144,7 +138,6 @@ fn with_present_library(baseline: &Baseline, library: &Library) -> Result<PathBu
     let (old, present) =
         (copy.join(library.directory), baseline.repository.join(library.directory));
     find(&old, &["!", "-path", library.tests, "-delete"])?;
-    find(&old, &["-iname", "settings*", "-exec", "sed", "-i", REFUSED_PREFIX, "{}", "+"])?;
     let tests = find(&present, &["-path", library.tests])?;
     for file in list_files(&present)? {
         if !tests.lines().any(|test| test.strip_prefix("./") == Some(&file)) {

@@ -69,7 +69,7 @@ fn install_tool(root: &Path) -> Result<PathBuf, String> {
 fn document_baseline(root: &Path, baseline: &Baseline, output: &Path) -> Outcome {
     let source = baseline.extract("rust")?;
     let (manifest, unfinished) = (source.join("Cargo.toml"), source.join("api"));
-    let adapted = adapt_manifest(baseline, &read(&manifest)?, &read(&root.join("Cargo.toml"))?);
+    let adapted = adapt_manifest(&read(&manifest)?, &read(&root.join("Cargo.toml"))?);
     fs::write(&manifest, adapted).map_err(at(&manifest))?;
     document(&source, &unfinished)?;
     let public = PUBLIC_CRATES.iter().map(|name| read_json(&json_path(&unfinished, name)));
@@ -85,10 +85,10 @@ fn document_baseline(root: &Path, baseline: &Baseline, output: &Path) -> Outcome
 }
 
 /// Lets the baseline share the target directory. With the present profiles, cargo reuses the dependencies.
-fn adapt_manifest(baseline: &Baseline, old: &str, present: &str) -> String {
+fn adapt_manifest(old: &str, present: &str) -> String {
     let profiles =
         |manifest: &str| manifest.find("\n[profile.").expect("the workspace has profiles");
-    with_other_version(&old[..profiles(old)], baseline.name()) + &present[profiles(present)..]
+    with_other_version(&old[..profiles(old)]) + &present[profiles(present)..]
 }
 
 /// Writes the JSON of each crate to a directory.

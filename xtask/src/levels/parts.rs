@@ -84,6 +84,7 @@ const CI: &[(Stage, &str, &str)] = &[
     (SideBySide, "conformance rust", "tenure-cli testing/conformance testing/harness"),
     (SideBySide, "clients typescript", "tenure-cli clients/typescript"),
     (SideBySide, "conformance java", "tenure-cli testing/conformance testing/harness clients/java"),
+    (SideBySide, "compatibility data", "tenure-cli testing/compatibility testing/harness"),
     // Late, because these wait for the builds in the background.
     (SideBySide, "compatibility drivers [--all]", "tenure-cli testing/compatibility testing/harness"),
     (SideBySide, "conformance command-line", "tenure-cli testing/conformance testing/harness"),
