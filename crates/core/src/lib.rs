@@ -135,7 +135,7 @@ pub use search::Search;
 pub use sections::Sections;
 pub use session_index::{SessionIndex, SessionReader, Unread};
 pub use session_signals::{SessionReceiver, SessionSignals};
-pub use stored::format::{FormatVersion, Requirement};
+pub use stored::format::FormatVersion;
 pub use stored::state::BadSnapshot;
 pub use text::{
     BadText, KeyName, LockName, Note, Owner, Prefix, Reason, RequestId, RowKey, TableName, Topic,

@@ -14,7 +14,7 @@ use crate::injected_bug::InjectedBug;
 use crate::maintenance_timers::MaintenanceTimers;
 use crate::metrics::Metrics;
 use crate::options::{Scope, Settings};
-use crate::record::{Author, BASE_FORMAT, BadRecord};
+use crate::record::{Author, BadRecord};
 use crate::scheduler::{Batcher, Flows, Hedger, Lane, Scheduler, WriteAttempt, Writer};
 use crate::status::Health;
 
@@ -38,9 +38,7 @@ pub(crate) struct Context {
     hedger: Arc<Hedger>,
     reads: Batcher<Key>,
     writes: Batcher<KeyWrite>,
-    batch_keys_max: usize,
-    /// The lowest format with batches of writes.
-    write_batches_from: FormatVersion,
+    pub(crate) batch_keys_max: usize,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) scope: Scope,
     pub(crate) maintenance: MaintenanceTimers,
@@ -94,11 +92,6 @@ impl Context {
             writes: Batcher::new(writer, scheduler.clone(), write_lane),
             hedger,
             batch_keys_max: store.batch_keys_max(),
-            write_batches_from: match capabilities.driver {
-                // Earlier programs give the writes of one revision the same cursor, so their readers would miss changes.
-                "etcd" => FormatVersion::PAGES,
-                _ => BASE_FORMAT,
-            },
             reads_may_be_stale: capabilities.reads == Reads::MayBeStale,
             polls_busy_locks: capabilities.driver == "mysql",
             value_bytes_max: capabilities.value_bytes_max,
@@ -120,7 +113,7 @@ impl Context {
             unreachable_since: AtomicU64::new(0),
             reachable_again_at: AtomicU64::new(0),
             epoch_floor: AtomicU64::new(0),
-            format: AtomicU64::new(BASE_FORMAT.get()),
+            format: AtomicU64::new(FormatVersion::OLDEST_WRITTEN.get()),
         }
     }
 
@@ -242,7 +235,7 @@ impl Context {
         let deadline = self.now() + row_wait;
         let mut pause = BLOCKED_PAUSE_MIN;
         loop {
-            let attempt = Box::pin(self.writes.execute(flows, &write, self.batch_writes_max()));
+            let attempt = Box::pin(self.writes.execute(flows, &write, self.batch_keys_max));
             match attempt.await? {
                 WriteAttempt::Sent(written) => return Ok(written),
                 WriteAttempt::Unknown => return Err(CallError::SentTwice),
@@ -259,10 +252,6 @@ impl Context {
                 }
             }
         }
-    }
-
-    pub(crate) fn batch_writes_max(&self) -> usize {
-        if self.format() >= self.write_batches_from { self.batch_keys_max } else { 1 }
     }
 
     /// The first ticket of a new record.

@@ -19,6 +19,13 @@ pub enum OpenError {
         /// The version of the database.
         found: FormatVersion,
     },
+    /// The database has a format version whose programs would not notice a raise. Nothing was changed.
+    #[error(
+        "the database has the format of Tenure 0.1.0: stop all programs before 0.3.0 that use it, and then start \
+         `tenure serve` over it once with --format-version {}",
+        FormatVersion::OLDEST_WRITTEN
+    )]
+    OlderFormat,
     /// The records in the database were not written by Tenure. Nothing was changed.
     #[error(
         "the database contains records that this version of Tenure cannot read: {why}; check \

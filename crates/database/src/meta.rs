@@ -34,24 +34,29 @@ impl Meta {
     }
 
     /// The record after the start of a coordinator with this setting.
-    fn after_start(stored: Option<Self>, setting: Option<FormatVersion>) -> Self {
-        let setting = setting.map(|format| format.clamp(BASE_FORMAT, FormatVersion::LATEST));
-        match stored {
-            Some(meta) => Meta { format: meta.format.max(setting.unwrap_or(BASE_FORMAT)), ..meta },
-            None => Meta { format: setting.unwrap_or(FormatVersion::LATEST), epoch: 0 },
+    fn after_start(
+        stored: Option<Self>,
+        setting: Option<FormatVersion>,
+    ) -> Result<Self, OpenError> {
+        let lowest = FormatVersion::OLDEST_WRITTEN;
+        match (stored, setting.map(|format| format.clamp(lowest, FormatVersion::LATEST))) {
+            // The programs of this version do not read the record again, so a raise would not stop them.
+            (Some(Meta { format: BASE_FORMAT, .. }), None) => Err(OpenError::OlderFormat),
+            (Some(meta), to) => Ok(Meta { format: meta.format.max(to.unwrap_or(lowest)), ..meta }),
+            (None, to) => Ok(Meta { format: to.unwrap_or(FormatVersion::LATEST), epoch: 0 }),
         }
     }
 }
 
 impl Context {
-    /// Reads the format version and the epoch. Creates the record, or raises its version to the setting.
+    /// Reads the format version and the epoch. Creates the record, or raises its version.
     pub(crate) async fn open_meta(&self, setting: Option<FormatVersion>) -> Result<(), OpenError> {
         let (key, started_at) = (meta_key(), self.now());
         loop {
             let is_last_attempt = self.now().since(started_at) >= REQUEST_TIMEOUT;
             let (stored, expected) =
                 Meta::of(self.get(&Flow::READ.into(), &key).await?).map_err(open_error)?;
-            let meta = Meta::after_start(stored, setting);
+            let meta = Meta::after_start(stored, setting)?;
             if stored == Some(meta)
                 || self.store.write_if(&key, Some(meta.encode()), expected).await?
                     != Written::Conflict
@@ -59,7 +64,7 @@ impl Context {
                 log_start(stored, meta, setting);
                 self.raise_format(meta.format);
                 self.begin_epoch(meta.epoch);
-                if setting.is_some_and(|asked| asked >= FormatVersion::PAGES)
+                if setting.is_some()
                     && let Err(error) = self.store.upgrade_layout().await
                 {
                     tracing::warn!(

@@ -37,8 +37,8 @@ pub struct Options {
     pub runtime: Arc<dyn Runtime>,
     /// Receives changes; used only with [`Scope::All`].
     pub observer: Option<Observer>,
-    /// Raises the database to this format version. `None`: an existing database keeps its version, and a new one gets the
-    /// latest.
+    /// Raises the database to this format version. `None`: a new database gets the latest, and an existing one rises only to
+    /// [`FormatVersion::OLDEST_WRITTEN`].
     pub format_version: Option<FormatVersion>,
 }
 

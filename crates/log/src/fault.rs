@@ -28,6 +28,8 @@ pub enum Fault {
     Diverged,
     /// The cluster has a format version that this program does not know.
     TooOld,
+    /// The leader has not raised the format version to one that this program writes.
+    OldFormat,
 }
 
 impl fmt::Display for Fault {
@@ -56,6 +58,12 @@ impl fmt::Display for Fault {
             Fault::Removed => f.write_str("this node was removed from the cluster: stop it"),
             Fault::TooOld => f.write_str(
                 "the program of this node is too old for the cluster: install a newer version of Tenure",
+            ),
+            Fault::OldFormat => write!(
+                f,
+                "the cluster has not reached format version {}: if this lasts, remove the setting format_version on all nodes, \
+                 and start or remove those that are down",
+                tenure_core::FormatVersion::OLDEST_WRITTEN
             ),
             Fault::Diverged => f.write_str(
                 "this node has entries that the others have lost (see `entries_forgotten` in its log messages)",

@@ -94,7 +94,7 @@ impl Log {
     }
 
     /// Like [`Self::read`], with the leader's clock: the time of the machine advances only with entries. The clock can be
-    /// ahead by a round trip. `None`: the leader has just been elected, or is an earlier program.
+    /// ahead by a round trip. `None`: the leader has just been elected.
     pub async fn read_with_time<T>(
         &self,
         view: impl FnOnce(&Machine, Option<Time>) -> T,

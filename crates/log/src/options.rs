@@ -35,7 +35,8 @@ pub struct Options {
     pub start_fault: watch::Sender<Option<Fault>>,
     /// What the node reports of its program.
     pub program: Program,
-    /// The highest format version to which the log rises. The default is the highest that all nodes know.
+    /// The highest format version to which the log rises. The default is the highest that all nodes know. The log
+    /// always rises to [`FormatVersion::OLDEST_WRITTEN`].
     pub format_version: Option<FormatVersion>,
 }
 

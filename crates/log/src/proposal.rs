@@ -55,14 +55,6 @@ impl fmt::Display for Proposal {
     }
 }
 
-/// Replaces each command by the nearest one of a format version.
-pub(crate) fn for_format(commands: Vec<Command>, format: FormatVersion) -> Vec<Command> {
-    if format >= FormatVersion::LATEST {
-        return commands;
-    }
-    commands.into_iter().map(|command| command.for_version(format)).collect()
-}
-
 /// The timestamp of an encoded batch.
 pub(crate) fn stamp(body: &[u8]) -> Result<Time, String> {
     let (now, _) = postcard::take_from_bytes::<Time>(body)

@@ -16,7 +16,7 @@ use tenure_core::{Batch, Command, FormatVersion, Time, limits};
 use crate::clock::{ClockReading, FIRST_TICK_DELAY, LogClock, next_tick_at};
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::monitor::Monitor;
-use crate::proposal::{Proposal, for_format};
+use crate::proposal::Proposal;
 use crate::queue::{BATCH_COMMANDS_MAX, Disconnect, DrainedBatch, Responder, absent_commands};
 use crate::raft::applier::Raft;
 use crate::raft::state_machine::StateMachine;
@@ -190,8 +190,7 @@ impl Proposer {
             return Ok(());
         }
         self.monitor.metrics.batch_written(commands.len());
-        let format = self.state_machine.format();
-        let proposal = self.stamp(for_format(commands, format));
+        let proposal = self.stamp(commands);
         self.monitor.queue.add_in_flight(responders, Instant::now());
         self.write(proposal).await
     }
@@ -239,7 +238,8 @@ impl Proposer {
         // The last entries of the earlier process may raise the format.
         self.raft.ensure_linearizable(ReadPolicy::ReadIndex).await.map_err(|_| RaftStopped)?;
         self.log_clock = LogClock::new(self.stamped.0, self.clock.elapsed());
-        let raise = (format > self.state_machine.format()).then(|| Command::raise_format(format));
+        let raise =
+            (format > self.state_machine.format()).then_some(Command::RaiseFormat { to: format });
         self.propose_own(raise.into_iter().chain([Command::NewTerm]).collect()).await
     }
 
@@ -248,7 +248,7 @@ impl Proposer {
     async fn mark_waiters_absent(&mut self) -> Result<(), RaftStopped> {
         let waiters = self.state_machine.state.read().machine.returning_waiters();
         for absent in absent_commands(&waiters, limits::WAITER_GRACE) {
-            self.propose_own(for_format(vec![absent], self.state_machine.format())).await?;
+            self.propose_own(vec![absent]).await?;
         }
         Ok(())
     }

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// The program that a node runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
-    /// Its version, for operators. Programs before format version 5 report none.
+    /// Its version, for operators.
     pub version: Option<String>,
     /// The highest format version that it knows.
     pub format_max: FormatVersion,
@@ -33,14 +33,6 @@ pub struct NodeVersion {
     pub(crate) format: FormatVersion,
 }
 
-impl NodeVersion {
-    /// A program before format version 5, which reports only this number.
-    pub(crate) fn of_old_program(format_max: FormatVersion) -> Self {
-        let program = Program { version: None, format_max };
-        NodeVersion { program, format_allowed: format_max, format: FormatVersion::FIRST }
-    }
-}
-
 /// What this node knows of versions.
 pub(crate) struct Versions {
     program: Program,
@@ -53,7 +45,8 @@ pub(crate) struct Versions {
 impl Versions {
     /// `limit` holds the format version back.
     pub(crate) fn new(program: Program, limit: Option<FormatVersion>) -> Self {
-        let allowed = limit.map_or(program.format_max, |limit| limit.min(program.format_max));
+        let limit = limit.unwrap_or(program.format_max).max(FormatVersion::OLDEST_WRITTEN);
+        let allowed = limit.min(program.format_max);
         let (peers, unknown_format) = Default::default();
         Versions { program, allowed, peers, unknown_format }
     }
@@ -103,33 +96,30 @@ impl Versions {
 }
 
 /// The format version that a cluster should have. `None` stands for a member that is down, which may return with any
-/// program: it prevents a rise, and lowers nothing.
-///
-/// The states of all members count, because a snapshot that an old program wrote does not contain its version.
+/// program: it prevents a rise above the oldest version that is written.
 pub(crate) fn agreed_format(members: &[Option<NodeVersion>]) -> FormatVersion {
-    let reached = members.iter().flatten().map(|member| member.format).max();
     let allowed = members.iter().map(|member| Some(member.as_ref()?.format_allowed)).min();
-    reached.max(allowed.flatten()).unwrap_or_default()
+    allowed.flatten().unwrap_or_default().max(FormatVersion::OLDEST_WRITTEN)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn member(format: u64, allowed: u64) -> Option<NodeVersion> {
-        let old = NodeVersion::of_old_program(FormatVersion::new(allowed));
-        Some(NodeVersion { format: FormatVersion::new(format), ..old })
+    fn member(allowed: u64) -> Option<NodeVersion> {
+        let (format_allowed, format) = (FormatVersion::new(allowed), FormatVersion::FIRST);
+        Some(NodeVersion { program: Program::default(), format_allowed, format })
     }
 
     #[test]
     fn format_rises_to_what_all_members_allow() {
-        assert_eq!(agreed_format(&[member(1, 5), member(1, 4), member(1, 6)]).get(), 4);
-        assert_eq!(agreed_format(&[member(4, 5), member(4, 5), None]).get(), 4);
+        assert_eq!(agreed_format(&[member(12), member(11), member(13)]).get(), 11);
     }
 
     #[test]
-    fn format_is_never_lower_than_that_of_a_member() {
-        assert_eq!(agreed_format(&[member(1, 5), member(4, 5), None]).get(), 4);
-        assert_eq!(agreed_format(&[member(5, 4), member(5, 4)]).get(), 5);
+    fn no_member_keeps_the_format_below_the_oldest_that_is_written() {
+        for other in [None, member(9)] {
+            assert_eq!(agreed_format(&[member(11), other]), FormatVersion::OLDEST_WRITTEN);
+        }
     }
 }

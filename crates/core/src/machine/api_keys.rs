@@ -128,7 +128,7 @@ mod tests {
             by: name,
         };
         let mut machine = Machine::new();
-        apply(&mut machine, MADE, Command::raise_format(format));
+        apply(&mut machine, MADE, Command::RaiseFormat { to: format });
         apply(&mut machine, MADE, Command::PutKey(Box::new(record)));
         Machine::restore(&machine.snapshot()).unwrap()
     }
@@ -141,7 +141,11 @@ mod tests {
     fn outage_counts_for_a_key_and_its_old_secret() {
         for format in [FormatVersion::TRANSACTIONS, FormatVersion::KEY_DATES] {
             let mut machine = with_key(format);
-            apply(&mut machine, MADE.after(2 * HOUR), Command::raise_format(FormatVersion::LATEST));
+            apply(
+                &mut machine,
+                MADE.after(2 * HOUR),
+                Command::RaiseFormat { to: FormatVersion::LATEST },
+            );
             assert_eq!(left(&machine, MADE.after(2 * HOUR)), Some((HOUR, false)), "{format}");
             assert_eq!(left(&machine, MADE.after(4 * HOUR)), None, "{format}");
         }
@@ -158,7 +162,7 @@ mod tests {
     fn state_without_a_date_keeps_its_keys() {
         let mut machine = with_key(FormatVersion::TRANSACTIONS);
         apply(&mut machine, WallTime::default(), Command::Tick);
-        apply(&mut machine, MADE, Command::raise_format(FormatVersion::LATEST));
+        apply(&mut machine, MADE, Command::RaiseFormat { to: FormatVersion::LATEST });
         assert_eq!(left(&machine, MADE), Some((3 * HOUR, true)));
     }
 }

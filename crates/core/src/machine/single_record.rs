@@ -83,7 +83,8 @@ impl Machine {
         Machine { mode: Mode::SingleRecord, state, format, ..Machine::default() }
     }
 
-    /// Reads the result of [`Machine::close`]. `now` is the machine time at which it was written.
+    /// Reads a record in one piece, as the versions before [`FormatVersion::PAGES`] store it. `now` is the machine time at
+    /// which it was written.
     pub fn open(now: Time, body: &[u8]) -> Result<Self, BadSnapshot> {
         let Content { format, state, extensions, .. } = decode_record(body)?;
         let mode = Mode::SingleRecord;
@@ -98,7 +99,7 @@ impl Machine {
         Ok(machine)
     }
 
-    /// The record in one piece, as the versions before [`FormatVersion::PAGES`] store it, without the time.
+    /// The record in one piece, without the time. No backend stores this form: the pins of the rules hash it.
     pub fn close(&mut self) -> Vec<u8> {
         self.detach_sessions(|_| true);
         self.trim_record();
@@ -120,9 +121,6 @@ impl Machine {
         self.state.ended_leases.keep_last(ENDED_IDS_KEPT_MAX);
         self.state.ended_sessions = Default::default();
         self.state.idle.clear();
-        if self.format < FormatVersion::SECTIONS {
-            self.extensions.nested = Default::default();
-        }
     }
 
     /// Attaches a live session as of machine time `now`, so that commands can use it and its tickets stay.

@@ -42,6 +42,8 @@ impl FormatVersion {
     pub const KEY_DATES: Self = FormatVersion(11);
     /// The highest version that this program knows.
     pub const LATEST: Self = Self::KEY_DATES;
+    /// The version that the last release writes. Data of a lower version is raised to it before a client's command is executed.
+    pub const OLDEST_WRITTEN: Self = Self::TRANSACTIONS;
 
     /// The lowest version of the record of a lock. It stores no commands, so all versions without sections are the same for it.
     pub const FIRST_OF_RECORDS: Self = Self::END_DELAY;
@@ -75,24 +77,4 @@ impl fmt::Display for FormatVersion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.fmt(f)
     }
-}
-
-/// Something that a client can request only from a format version on.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Requirement {
-    /// What is requested, as the subject of a message.
-    pub what: &'static str,
-    /// The first version that has it.
-    pub version: FormatVersion,
-}
-
-impl Requirement {
-    /// Of everything about jobs.
-    pub const JOBS: Self = Requirement { what: "a job", version: FormatVersion::JOBS };
-    /// Of a job that exists before its first start.
-    pub const SCHEDULERS: Self =
-        Requirement { what: "a scheduler", version: FormatVersion::SCHEDULERS };
-    /// Of an operator's request to end the delay of a lock, and no grant.
-    pub const END_DELAY: Self =
-        Requirement { what: "ending only a delay", version: FormatVersion::END_DELAY };
 }

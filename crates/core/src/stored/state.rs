@@ -48,6 +48,7 @@ pub(crate) struct Content {
     pub(crate) extensions: Extensions,
 }
 
+/// A node can take a snapshot before it has replayed the raise of the format, so each version can be written.
 pub(crate) fn encode_snapshot(
     format: FormatVersion,
     state: &State,
@@ -86,15 +87,7 @@ pub(crate) fn encode_record(
     state: &State,
     extensions: &Extensions,
 ) -> Vec<u8> {
-    if format >= FormatVersion::SECTIONS {
-        return encode(&(format, state, sections_of(state, extensions)));
-    }
-    // At the end, where programs that do not know these values ignore them.
-    match (extensions.shortenings, &extensions.ticket_attributes) {
-        (count, attributes) if !attributes.is_empty() => encode(&(state, count, attributes)),
-        (0, _) => encode(state),
-        (count, _) => encode(&(state, count)),
-    }
+    encode(&(format.max(FormatVersion::SECTIONS), state, sections_of(state, extensions)))
 }
 
 pub(crate) fn decode_record(bytes: &[u8]) -> Result<Content, BadSnapshot> {

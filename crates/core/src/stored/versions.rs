@@ -1,4 +1,4 @@
-//! Format versions: what each adds, and what becomes of a command in a version that lacks it.
+//! Format versions: what each adds, and which of them a command needs.
 //!
 //! | version | commands | state | rules |
 //! | ---: | --- | --- | --- |
@@ -15,43 +15,38 @@
 //! | 10 | [`Command::Transaction`], [`Attributes::opens_at`] | | |
 //! | 11 | | the dates of API keys | |
 
-use std::time::Duration;
-
-use super::format::{FormatVersion, Requirement};
+use super::format::FormatVersion;
 use crate::attributes::Attributes;
-use crate::caller::Caller;
-use crate::command::{Acquire, Command, EndDelay, NameScope, Shorten};
+use crate::command::{Acquire, Command};
 use crate::job::JobAction;
 use crate::marks;
-use crate::text::{KeyName, LockName, Note, Reason};
-use crate::time::Time;
 
 impl Command {
-    /// The version without which a client's command cannot be executed; `None` if every version can execute it.
-    ///
-    /// Below that version, [`Self::for_version`] makes it a [`Command::Tick`]. Only then is its answer
-    /// [`Answer::Done`](crate::Answer::Done).
-    pub fn requirement(&self) -> Option<Requirement> {
-        let needs = |what, version| Some(Requirement { what, version });
-        let has_date = self.attributes().is_some_and(|it| it.opens_at.is_some());
-        let has_details = self.attributes().is_some_and(|it| it.redis_details.is_some());
+    /// The first version that stores all of this command. A machine that executes it has at least that version afterwards.
+    pub fn version(&self) -> FormatVersion {
+        self.version_without_attributes().max(self.version_of_attributes())
+    }
+
+    fn version_without_attributes(&self) -> FormatVersion {
         match self {
-            _ if has_date => needs("a release with a delay", FormatVersion::DATED_DELAYS),
-            Command::Amend(_) => needs("changing a value", FormatVersion::AMEND),
-            Command::RenewByToken(_) => needs("extending a lock in this way", FormatVersion::AMEND),
-            Command::Transaction(_) => needs("a transaction", FormatVersion::TRANSACTIONS),
-            _ if has_details => needs("this kind of Redis key", FormatVersion::AMEND),
-            Command::Job(job) => Some(match job.action {
+            Command::RaiseFormat { to } => FormatVersion::SECTIONS.max(*to),
+            Command::Transaction(_) => FormatVersion::TRANSACTIONS,
+            Command::Amend(amend) if amend.can_hand_over => FormatVersion::REDIS_HOLDERS,
+            Command::Release(release) if release.receipt.is_some() => FormatVersion::REDIS_HOLDERS,
+            Command::Convert(it) if it.if_token.is_some() => FormatVersion::CONDITIONAL_DOWNGRADE,
+            Command::Amend(_) | Command::RenewByToken(_) => FormatVersion::AMEND,
+            Command::Job(job) => match job.action {
                 JobAction::Declare(..) | JobAction::Adopt | JobAction::Forget => {
-                    Requirement::SCHEDULERS
+                    FormatVersion::SCHEDULERS
                 }
                 JobAction::Finish(_) | JobAction::Rerun(..) | JobAction::Remove(_) => {
-                    Requirement::JOBS
+                    FormatVersion::JOBS
                 }
-            }),
-            Command::Acquire(acquire) => acquire.start.as_ref().map(|_| Requirement::JOBS),
-            Command::EndDelay(_) => Some(Requirement::END_DELAY),
-            Command::Shorten(_) => needs("shortening a lock", FormatVersion::SHORTEN),
+            },
+            Command::Acquire(acquire) => version_of_acquire(acquire),
+            Command::EndDelay(_) => FormatVersion::END_DELAY,
+            Command::Shorten(_) => FormatVersion::SHORTEN,
+            Command::Absent { .. } => FormatVersion::NESTING,
             Command::Tick
             | Command::NewTerm
             | Command::RaiseEpoch { .. }
@@ -73,139 +68,51 @@ impl Command {
             | Command::MakeTable { .. }
             | Command::DropTable { .. }
             | Command::TakeIds(_)
-            | Command::AnnounceListeners { .. }
-            | Command::Absent { .. }
-            | Command::RaiseFormat { .. } => None,
+            | Command::AnnounceListeners { .. } => FormatVersion::FIRST,
         }
     }
 
-    /// The first version that stores all of this command. A machine that executes it has at least that version afterwards.
-    pub fn version(&self) -> FormatVersion {
-        // No client is refused for these parts: a lower version does without them.
-        let optional = match self {
-            Command::RaiseFormat { to } => FormatVersion::SECTIONS.max(*to),
-            Command::Amend(amend) if amend.can_hand_over => FormatVersion::REDIS_HOLDERS,
-            Command::Release(release) if release.receipt.is_some() => FormatVersion::REDIS_HOLDERS,
-            Command::Convert(it) if it.if_token.is_some() => FormatVersion::CONDITIONAL_DOWNGRADE,
-            _ if self.note_to_copy().is_some() => FormatVersion::REDIS_HOLDERS,
-            _ if self.has_terms_of_start() => FormatVersion::SCHEDULERS,
-            _ if self.attributes().is_some_and(|it| *it != it.without_sections()) => {
-                FormatVersion::SECTIONS
+    fn version_of_attributes(&self) -> FormatVersion {
+        match self.attributes() {
+            Some(it) if it.opens_at.is_some() => FormatVersion::DATED_DELAYS,
+            Some(it) if it.place.is_some() || it.counts_if_cancelled || it.is_of_once => {
+                FormatVersion::SCHEDULERS
             }
-            Command::Acquire(acquire) if acquire.under.is_some() => FormatVersion::NESTING,
-            Command::Absent { .. } => FormatVersion::NESTING,
+            Some(it) if self.has_details_without_value(it) => FormatVersion::REDIS_HOLDERS,
+            Some(it) if it.redis_details.is_some() => FormatVersion::AMEND,
+            Some(it) if *it != it.without_sections() => FormatVersion::SECTIONS,
             _ => FormatVersion::FIRST,
-        };
-        self.requirement().map_or(optional, |required| optional.max(required.version))
-    }
-
-    /// This command without the optional parts that a version lacks. If the version cannot store the rest, a
-    /// [`Command::Tick`].
-    #[must_use]
-    pub fn for_version(mut self, version: FormatVersion) -> Self {
-        if self.requirement().is_some_and(|required| required.version > version) {
-            return Command::Tick;
-        }
-        if version < FormatVersion::REDIS_HOLDERS {
-            self.lower_redis_parts();
-        }
-        if version < FormatVersion::SCHEDULERS {
-            self.drop_terms_of_start();
-        }
-        if let Command::Convert(convert) = &mut self
-            && version < FormatVersion::CONDITIONAL_DOWNGRADE
-        {
-            convert.if_token = None;
-        }
-        if let Some(attributes) = self.attributes_mut()
-            && version < FormatVersion::SECTIONS
-        {
-            *attributes = attributes.without_sections();
-        }
-        if let Command::Acquire(acquire) = &mut self
-            && version < FormatVersion::NESTING
-        {
-            acquire.under = None;
-        }
-        if self.version() <= version { self } else { Command::Tick }
-    }
-
-    /// A command that only raises the format version. Versions without [`Command::RaiseFormat`] get their newest command,
-    /// with arguments that match nothing.
-    pub fn raise_format(to: FormatVersion) -> Self {
-        const WORD: &str = "format";
-        let name = LockName::new(WORD).expect("a word is a name");
-        match to {
-            FormatVersion::FIRST => Command::Tick,
-            FormatVersion::NESTING => {
-                Command::Absent { tickets: Vec::new(), within: Duration::ZERO, gives_back: false }
-            }
-            FormatVersion::SHORTEN => Command::Shorten(Box::new(Shorten {
-                name,
-                lease: [0; 32],
-                ttl: Duration::ZERO,
-                if_expires_at: Time::ZERO,
-                attributes: Attributes::default(),
-            })),
-            FormatVersion::END_DELAY => Command::EndDelay(Box::new(EndDelay {
-                caller: Caller::new(KeyName::new(WORD).expect("a word is a name")),
-                scope: NameScope::Under(Vec::new()),
-                name,
-                reason: Reason::new(WORD).expect("a word is a reason"),
-            })),
-            to => Command::RaiseFormat { to },
         }
     }
 
-    /// The note with the value of a Redis key whose details an earlier program would ignore.
-    fn note_to_copy(&self) -> Option<&Note> {
-        self.attributes().filter(|it| it.redis_details.is_some() && it.redis_value.is_none())?;
+    /// Whether a Redis key has details, and its value only in the note.
+    fn has_details_without_value(&self, attributes: &Attributes) -> bool {
         let note = match self {
-            Command::Acquire(acquire) => acquire.note.as_ref()?,
-            Command::Amend(amend) => &amend.note,
-            _ => return None,
+            Command::Acquire(acquire) => acquire.note.as_ref(),
+            Command::Amend(amend) => Some(&amend.note),
+            _ => None,
         };
-        marks::is_redis_note(note).then_some(note)
+        attributes.redis_details.is_some()
+            && attributes.redis_value.is_none()
+            && note.is_some_and(marks::is_redis_note)
     }
+}
 
-    fn lower_redis_parts(&mut self) {
-        if let Some(value) = self.note_to_copy().and_then(marks::redis_value)
-            && let Some(attributes) = self.attributes_mut()
-        {
-            attributes.redis_value = Some(value);
-        }
-        match self {
-            Command::Amend(amend) => amend.can_hand_over = false,
-            Command::Release(release) => release.receipt = None,
-            _ => {}
-        }
-    }
-
-    fn has_terms_of_start(&self) -> bool {
-        let has_terms = |it: &Acquire| it.start.as_ref().is_some_and(|start| start.terms.is_some());
-        matches!(self, Command::Acquire(acquire) if has_terms(acquire))
-            || self
-                .attributes()
-                .is_some_and(|it| it.place.is_some() || it.counts_if_cancelled || it.is_of_once)
-    }
-
-    fn drop_terms_of_start(&mut self) {
-        if let Some(attributes) = self.attributes_mut() {
-            attributes.place = None;
-            (attributes.counts_if_cancelled, attributes.is_of_once) = (false, false);
-        }
-        if let Command::Acquire(acquire) = self
-            && let Some(start) = &mut acquire.start
-        {
-            start.terms = None;
-        }
+fn version_of_acquire(acquire: &Acquire) -> FormatVersion {
+    match &acquire.start {
+        Some(start) if start.terms.is_some() => FormatVersion::SCHEDULERS,
+        Some(_) => FormatVersion::JOBS,
+        None if acquire.under.is_some() => FormatVersion::NESTING,
+        None => FormatVersion::FIRST,
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
-    use crate::{Batch, Machine};
+    use crate::{Batch, Machine, Time};
 
     #[test]
     fn raising_the_format_changes_nothing_else_and_survives_a_snapshot() {
@@ -214,10 +121,10 @@ mod tests {
         let (mut machine, now) = (Machine::new(), Time::ZERO + 2 * second);
         machine.apply(&Batch::at(Time::ZERO, vec![Command::Acquire(Box::new(delayed))]));
         machine.apply(&Batch::at(now, vec![Command::Tick]));
-        for version in (1..=FormatVersion::LATEST.get()).map(FormatVersion::new) {
+        for version in [FormatVersion::OLDEST_WRITTEN, FormatVersion::LATEST] {
             let mut expected = machine.clone();
             expected.raise_format(version);
-            machine.apply(&Batch::at(now, vec![Command::raise_format(version), Command::Tick]));
+            machine.apply(&Batch::at(now, vec![Command::RaiseFormat { to: version }]));
             assert_eq!(machine.snapshot(), expected.snapshot(), "{version}");
             assert_eq!(Machine::restore(&machine.snapshot()).unwrap().format(), version);
         }

@@ -139,19 +139,7 @@ fn key_without_stored_attributes_stays_without_a_ttl() {
 }
 
 #[test]
-fn earlier_formats_get_a_command_that_does_nothing() {
-    for version in (1..FormatVersion::AMEND.get()).map(FormatVersion::new) {
-        for new in
-            [with(acquire(TTL), key("v", Some("1"))), amend(0, NewTtl::Keep), renew_by_token(1)]
-        {
-            assert_eq!(new.requirement().map(|it| it.version), Some(FormatVersion::AMEND));
-            assert_eq!(new.for_version(version), Command::Tick);
-        }
-    }
-}
-
-#[test]
-fn value_is_copied_only_beside_details_and_for_earlier_formats() {
+fn value_is_read_from_the_note_if_it_has_no_copy() {
     for details in [None, Some("1")] {
         let command = Command::Acquire(Box::new(Acquire {
             note: marks::redis_note(b"5%"),
@@ -160,10 +148,6 @@ fn value_is_copied_only_beside_details_and_for_earlier_formats() {
             ..Acquire::exclusive("a", TTL)
         }));
         let expected = holder(&after(vec![with(acquire(TTL), key("5%", details))])).redis_key;
-        for (format, needs_copy) in [(8, details.is_some()), (9, false)] {
-            let stored = command.clone().for_version(FormatVersion::new(format));
-            assert_eq!(stored.attributes().unwrap().redis_value.is_some(), needs_copy);
-            assert_eq!(holder(&after(vec![stored])).redis_key, expected);
-        }
+        assert_eq!(holder(&after(vec![command])).redis_key, expected);
     }
 }

@@ -142,14 +142,6 @@ fn attributes_are_removed_with_their_history_entry() {
 }
 
 #[test]
-fn format_without_sections_gets_the_plain_command() {
-    let plain = acquire(1, "a", "cron");
-    let run = with(plain.clone(), of(Purpose::Job));
-    assert_eq!(run.clone().for_version(FormatVersion::SECTIONS), run);
-    assert_eq!(run.for_version(FormatVersion::END_DELAY), plain);
-}
-
-#[test]
 fn history_has_the_keys_of_grants_that_ended_from_format_version_8_on() {
     let cycle = |number, lock, key| {
         let caller = Caller::new(KeyName::new(key).expect("valid key name"));

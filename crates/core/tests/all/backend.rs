@@ -22,11 +22,11 @@ pub(crate) enum Storage {
 }
 
 impl Storage {
-    /// Its formats, in rising order.
+    /// The formats at which it executes commands, in rising order. Only the log replays old ones.
     pub(crate) fn formats(self) -> Vec<FormatVersion> {
         let first = match self {
             Storage::Log => FormatVersion::FIRST,
-            Storage::Record => FormatVersion::FIRST_OF_RECORDS,
+            Storage::Record => FormatVersion::OLDEST_WRITTEN,
         };
         (first.get()..=FormatVersion::LATEST.get()).map(FormatVersion::new).collect()
     }
@@ -87,16 +87,16 @@ impl Backend {
         }
     }
 
-    /// Applies the nearest commands that the format has.
+    /// Applies the commands that the format has.
     pub(crate) fn apply(&mut self, batch: &Batch, operations: &[Operation]) -> Applied {
         let mut commands = Vec::new();
         for operation in operations {
             if let Operation::RaiseFormat(to) = *operation {
                 self.format = to;
-                commands.extend((self.storage == Storage::Log).then(|| Command::raise_format(to)));
+                commands.extend((self.storage == Storage::Log).then(|| raise_in_log(to)));
             }
         }
-        commands.extend(batch.commands.iter().map(|it| it.clone().for_version(self.format)));
+        commands.extend(batch.commands.iter().map(|it| within(self.format, it)));
         let batch = Batch { commands, ..*batch };
         match self.storage {
             Storage::Log => self.apply_to_log(&batch),
@@ -156,12 +156,10 @@ impl Backend {
             assert_eq!(self.saved, expected);
         }
         self.coordinators[writer] = machine;
-        if self.format >= FormatVersion::PAGES {
-            let bytes =
-                postcard::to_stdvec(&(expected.head(), expected.tickets())).expect("plain data");
-            let (head, tickets) = postcard::from_bytes(&bytes).expect("it was just written");
-            assert_eq!(RecordState::new(head, tickets), *expected);
-        }
+        let bytes =
+            postcard::to_stdvec(&(expected.head(), expected.tickets())).expect("plain data");
+        let (head, tickets) = postcard::from_bytes(&bytes).expect("it was just written");
+        assert_eq!(RecordState::new(head, tickets), *expected);
     }
 
     /// In the order of the database backend. A collected grant is reported as settled.
@@ -227,6 +225,37 @@ impl Backend {
         for (id, numbers) in &self.sequences {
             machine.restore_sequences(*id, numbers.clone());
         }
+    }
+}
+
+/// The command, or a tick if the format lacks it.
+pub(crate) fn within(format: FormatVersion, command: &Command) -> Command {
+    if command.version() <= format { command.clone() } else { Command::Tick }
+}
+
+/// The entry that has raised a log. Versions without [`Command::RaiseFormat`] wrote their newest command, with arguments
+/// that match nothing.
+fn raise_in_log(to: FormatVersion) -> Command {
+    const WORD: &str = "format";
+    let name = LockName::new(WORD).expect("a word is a name");
+    match to {
+        FormatVersion::NESTING => {
+            Command::Absent { tickets: Vec::new(), within: Duration::ZERO, gives_back: false }
+        }
+        FormatVersion::SHORTEN => Command::Shorten(Box::new(Shorten {
+            name,
+            lease: [0; 32],
+            ttl: Duration::ZERO,
+            if_expires_at: Time::ZERO,
+            attributes: Attributes::default(),
+        })),
+        FormatVersion::END_DELAY => Command::EndDelay(Box::new(EndDelay {
+            caller: Caller::new(KeyName::new(WORD).expect("a word is a name")),
+            scope: NameScope::Under(Vec::new()),
+            name,
+            reason: Reason::new(WORD).expect("a word is a reason"),
+        })),
+        to => Command::RaiseFormat { to },
     }
 }
 

@@ -230,7 +230,7 @@ fn row_and_sessions_of_the_redis_port_count_for_nothing() {
         secret: SessionSecret::from_random([0; 32]),
     }));
     assert_eq!([write.class(), open.class()], [WorkClass::Essential; 2]);
-    let raise = Command::raise_format(FormatVersion::REDIS_HOLDERS);
+    let raise = Command::RaiseFormat { to: FormatVersion::REDIS_HOLDERS };
     let answers = apply(&mut machine, 0, vec![write.clone(), raise, write, open]);
     assert!(matches!(answers[..], [Answer::Refused(_), _, Answer::Written(_), Answer::Opened(_)]));
     assert_eq!((machine.table_usage(), machine.stats()), before);

@@ -20,4 +20,3 @@ mod scripts;
 mod search;
 mod small_world;
 mod stored_formats;
-mod version;

@@ -4,16 +4,16 @@
 //!
 //! | file | runs |
 //! | --- | --- |
-//! | `format-N` | commands of this format, on the log's machine and, from format 4 on, on a single record |
+//! | `format-N` | commands of this format, on the log's machine and on a single record |
 //! | `rising-to-N` | the same, while the format rises step by step |
-//! | `lowered-from-N` | commands of this format, with the digests of `for_version` for each lower one |
 //! | `queued-starts-STORAGE` | the commands of format 9 that `format-9` lacks: terms and places of starts, declarations and adoptions |
-//! | `redis-holders` | further commands of format 9, also lowered to 8: amendments that hand over, receipts, values without a copy |
+//! | `redis-holders` | further commands of format 9: amendments that hand over, receipts, values without a copy |
 //! | `release-0.2.0` | all commands of format 9, among them conditional downgrades and the runs of `once` |
 //! | `closed-sessions` | format 9: a session is closed during a run of `once`, which does not finish the run |
 //! | `rare-cases` | short runs, each for a branch of the rules of formats 1 to 8 that the others miss |
 //!
-//! For a new format, [`WRITE_PINS`] adds its three files.
+//! The files also have results that no program can have any more, which [`is_reachable`] leaves out. For a new format,
+//! [`WRITE_PINS`] adds its two files.
 
 mod encoding;
 mod writer;
@@ -27,7 +27,7 @@ use tenure_core::{Applied, Batch, FormatVersion, RULES};
 
 use crate::backend::{Backend, Operation, Storage};
 
-/// The first format with the pins `rising-to-N` and `lowered-from-N`.
+/// The first format with the pin `rising-to-N`.
 const FIRST_WITH_TRANSITIONS: u64 = 8;
 const WRITE_PINS: &str = "TENURE_WRITE_PINS=1 cargo test -p tenure-core new_pins";
 /// What the numbers of a [`Digest`] stand for.
@@ -63,13 +63,6 @@ fn each_format_has_its_pinned_results() {
 fn rising_format_has_its_pinned_results() {
     for format in FIRST_WITH_TRANSITIONS..=FormatVersion::LATEST.get() {
         check(&format!("rising-to-{format}"));
-    }
-}
-
-#[test]
-fn commands_for_lower_formats_have_their_pinned_results() {
-    for format in FIRST_WITH_TRANSITIONS..=FormatVersion::LATEST.get() {
-        check(&format!("lowered-from-{format}"));
     }
 }
 
@@ -121,13 +114,31 @@ fn check(pin: &str) {
 
 fn check_runs(pin: &str, bytes: &[u8]) {
     let runs: Vec<Run> = postcard::from_bytes(bytes).expect("a pin is readable");
-    assert!(!runs.is_empty(), "{pin} is empty");
+    let mut replayed = 0;
     for (number, run) in runs.iter().enumerate() {
-        for (format, digests) in &run.results {
+        for (format, digests) in run.results.iter().filter(|(it, _)| is_reachable(run, *it)) {
             let place = format!("{pin}, run {number} ({:?}, format {format})", run.storage);
             replay(&place, Backend::new(run.storage, *format), &run.steps, digests);
+            replayed += 1;
         }
     }
+    assert!(replayed > 0, "{pin} has no run");
+}
+
+/// A record is raised before a command is executed, and a command is never lowered to an older format.
+fn is_reachable(run: &Run, mut format: FormatVersion) -> bool {
+    if run.storage == Storage::Record && format < FormatVersion::PAGES {
+        return false;
+    }
+    run.steps.iter().all(|step| {
+        for operation in &step.operations {
+            if let Operation::RaiseFormat(to) = operation {
+                format = *to;
+            }
+        }
+        let batch: Batch = postcard::from_bytes(&step.batch).expect("a pinned batch is readable");
+        batch.commands.iter().all(|command| command.version() <= format)
+    })
 }
 
 fn replay(place: &str, mut backend: Backend, steps: &[Step], digests: &[Digest]) {

@@ -7,7 +7,7 @@ use std::fmt::Debug;
 
 use tenure_core::*;
 
-use crate::backend::Storage;
+use crate::backend::{Storage, within};
 use crate::commands::{Focus, Generator, NAMES, Plan, name};
 use crate::hostile::fits;
 use crate::naive::{Naive, Views, answer_text, outcome_text};
@@ -96,7 +96,7 @@ impl Run {
             self.format = FormatVersion::new(self.format.get() + 1).min(FormatVersion::LATEST);
         }
         let (drawn, _) = self.generator.draw(&self.machine, seed);
-        let commands = drawn.commands.iter().map(|it| it.clone().for_version(self.format));
+        let commands = drawn.commands.iter().map(|it| within(self.format, it));
         let batch = Batch { commands: commands.collect(), ..drawn };
         self.batches.push(batch.clone());
         let applied = self.machine.apply(&batch);
@@ -112,7 +112,6 @@ impl Run {
         texts.extend(applied.changes.iter().filter_map(end_of_place).map(String::from));
         reach.missing_answers.retain(|part| !texts.iter().any(|text| text.contains(part)));
         self.compare_with_twin(&batch, &applied)?;
-        check_requirements(&batch, &applied)?;
         self.check_outcomes(&applied)?;
         self.check_tokens(&applied)
     }
@@ -196,14 +195,6 @@ fn end_of_place(change: &Change) -> Option<&'static str> {
         return None;
     };
     it.place.map(|_| if it.has_not_begun { "place without a run" } else { "run in a place" })
-}
-
-/// The service takes `Done` for the answer to the tick that replaces a command in a lower format.
-fn check_requirements(batch: &Batch, applied: &Applied) -> Result<(), String> {
-    let mut answered = batch.commands.iter().zip(&applied.answers);
-    let is_clear =
-        answered.all(|(it, answer)| it.requirement().is_none() || *answer != Answer::Done);
-    ensure(is_clear, "a command with a requirement answers `Done`")
 }
 
 fn ensure(is_true: bool, finding: &str) -> Result<(), String> {

@@ -77,16 +77,14 @@ fn ended_session_gets_no_grant_and_starts_no_delay() {
 }
 
 #[test]
-fn record_counts_shortenings_where_older_programs_ignore_them() {
+fn record_counts_shortenings() {
     let mut machine = Machine::new_single_record(0, 0);
     let acquire = request(1, None);
     let (name, lease) = (acquire.wants[0].name.clone(), acquire.lease.hash());
     apply(&mut machine, NOW, vec![acquire]);
-    let before = machine.close();
     let shorten =
         Shorten { name, lease, ttl: TTL, if_expires_at: NOW + TTL, attributes: Default::default() };
     machine.apply(&Batch::at(NOW, vec![Command::Shorten(Box::new(shorten))]));
     let body = machine.close();
-    assert_eq!(body, [before, vec![1]].concat());
     assert_eq!(Machine::open(NOW, &body).expect("the record is readable").save().shortenings(), 1);
 }

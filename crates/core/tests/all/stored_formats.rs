@@ -64,10 +64,13 @@ fn assert_outcome(bytes: &[u8], snapshot: &[u8]) {
 }
 
 #[test]
-fn old_record_is_unchanged_when_rewritten() {
+fn old_record_loses_nothing() {
     for writer in WRITERS {
         let record = sample(writer, "record");
-        assert_eq!(open(&record).close(), record, "{writer}");
+        let rewritten = open(&record).close();
+        assert_eq!(open(&rewritten).save(), open(&record).save(), "{writer}");
+        let has_sections = open(&record).format() >= FormatVersion::SECTIONS;
+        assert_eq!(rewritten == record, has_sections, "{writer}");
     }
 }
 

@@ -79,7 +79,7 @@ impl Coordinator {
             .take(count)
             .map(|(record, revision)| self.delete_record(record.into_key(), revision));
         // A single deletion would lock a counter for a whole commit.
-        let at_once = at_once.max(self.context.batch_writes_max());
+        let at_once = at_once.max(self.context.batch_keys_max);
         let results: Vec<bool> = stream::iter(deletions).buffer_unordered(at_once).collect().await;
         (results.len(), results.iter().filter(|is_deleted| **is_deleted).count())
     }

@@ -31,7 +31,7 @@ pub(crate) enum Sharing {
 impl Sessions {
     /// Waits for the end of the current [`Round`], and returns its flow. `None`: this keep-alive joins none.
     pub(crate) async fn wait_for_round(&self, handle: &SessionHandle) -> Option<Flow> {
-        let (now, members_max) = (self.context.now(), self.context.batch_writes_max());
+        let (now, members_max) = (self.context.now(), self.context.batch_keys_max);
         let entry = self.known(handle.id).filter(|_| members_max > 1)?;
         let idle_for = entry.state.lock().idle_for(now);
         let (_, record) = entry.state.lock().row.clone()?;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tenure_core::{Acquire, Answer, Caller, Command, FormatVersion, KeyName, SessionHandle};
+use tenure_core::{Acquire, Answer, Caller, Command, KeyName, SessionHandle};
 use tenure_database::{Database, Options, Scope};
 use tenure_runtime::TokioRuntime;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -23,17 +23,17 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 const PROMPTLY: Duration = Duration::from_millis(70);
 
 async fn server() -> (Arc<BatchingStore>, Database) {
-    server_of("memory", FormatVersion::LATEST).await
+    server_of("memory").await
 }
 
-async fn server_of(driver: &'static str, format: FormatVersion) -> (Arc<BatchingStore>, Database) {
+async fn server_of(driver: &'static str) -> (Arc<BatchingStore>, Database) {
     let store = BatchingStore::new(driver);
     let options = Options {
         store: store.clone(),
         scope: Scope::All,
         runtime: Arc::new(TokioRuntime::current()),
         observer: None,
-        format_version: Some(format),
+        format_version: None,
     };
     (store, Database::open(options).await.unwrap())
 }
@@ -150,15 +150,6 @@ async fn callers_that_leave_do_not_affect_their_batch() {
     let times = join_all(sessions.into_iter().zip(limits).map(keep_alive)).await;
     assert_eq!(times[4..], [Ok(2 * CALL_TIME), Ok(2 * CALL_TIME)]);
     assert_eq!(store.take_write_calls(), [1, 1, 3]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn etcd_gets_no_batches_while_earlier_servers_may_watch_it() {
-    for (format, has_batches) in [(FormatVersion::new(8), false), (FormatVersion::PAGES, true)] {
-        let (store, server) = server_of("etcd", format).await;
-        acquire_beside(&server, "last").await;
-        assert_eq!(store.take_write_calls().iter().any(|writes| *writes > 1), has_batches);
-    }
 }
 
 #[tokio::test(start_paused = true)]

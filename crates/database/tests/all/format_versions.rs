@@ -12,8 +12,8 @@ use tokio::time::sleep;
 use crate::fixture::*;
 use crate::foreign_records::{is_untouched, put};
 
-const OLD: FormatVersion = FormatVersion::END_DELAY;
-const NEW: FormatVersion = FormatVersion::SECTIONS;
+const OLD: FormatVersion = FormatVersion::OLDEST_WRITTEN;
+const NEW: FormatVersion = FormatVersion::LATEST;
 const LATER_RECORD: &[u8] = &[FormatVersion::LATEST.get() as u8 + 1, 0];
 const REFUSED: Option<SubmitError> = Some(SubmitError::Unavailable(Unready::StoreRefused));
 
@@ -41,21 +41,35 @@ async fn new_database_begins_at_the_setting_or_the_latest_version() {
     for setting in [FormatVersion::FIRST, OLD] {
         let store = store();
         assert_eq!(start_with(&store, setting).await.unwrap().format_version(), OLD);
-        assert_eq!(stored(&store, "meta").await, [1, 0]);
+        assert_eq!(stored(&store, "meta").await, [10, 0]);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_setting_raises_a_database_and_nothing_lowers_it() {
+async fn database_whose_programs_would_not_notice_a_raise_needs_the_setting() {
     let store = store();
-    put(&store, &key("meta"), &[1, 3]).await;
+    let revision = put(&store, &key("meta"), &[1, 3]).await;
+    let (runtime, scope) = (Arc::new(TokioRuntime::current()), Scope::All);
+    let options =
+        Options { store: store.clone(), scope, runtime, observer: None, format_version: None };
+    let error = Database::open(options).await.unwrap_err();
+    assert!(error.to_string().ends_with("once with --format-version 10"), "{error}");
+    assert!(is_untouched(&store, &key("meta"), revision).await);
+    start_with(&store, OLD).await.unwrap();
+    assert_eq!(stored(&store, "meta").await, [10, 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_setting_raises_a_database_above_the_last_release_and_nothing_lowers_it() {
+    let store = store();
+    put(&store, &key("meta"), &[5, 3]).await;
     let program = coordinator(&store, Scope::Own).await;
     assert_eq!(coordinator(&store, Scope::All).await.format_version(), OLD);
     start_with(&store, NEW).await.unwrap();
     assert_eq!(start_with(&store, OLD).await.unwrap().format_version(), NEW);
-    assert_eq!(stored(&store, "meta").await, [5, 3]);
+    assert_eq!(stored(&store, "meta").await, [11, 3]);
     program.submit(Command::RaiseEpoch { epoch: 4 }).await.unwrap();
-    assert_eq!(stored(&store, "meta").await, [5, 4]);
+    assert_eq!(stored(&store, "meta").await, [11, 4]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -67,11 +81,11 @@ async fn running_coordinators_follow_a_raise() {
     start_with(&store, NEW).await.unwrap();
     wait_until(async || server.format_version() == NEW).await;
     refused(&server, lasting("a", Duration::ZERO)).await;
-    assert_eq!(stored(&store, "locks/a").await[0], 1, "a raise alone rewrites no lock");
+    assert_eq!(stored(&store, "locks/a").await[0], 10, "a raise alone rewrites no lock");
     assert!(matches!(release(&server, &held).await, Answer::Released(_)));
-    assert_eq!((stored(&store, "locks/a").await[0], program.format_version()), (5, OLD));
+    assert_eq!((stored(&store, "locks/a").await[0], program.format_version()), (11, OLD));
     take(&program, lasting("a", Duration::ZERO)).await;
-    assert_eq!((stored(&store, "locks/a").await[0], program.format_version()), (5, NEW));
+    assert_eq!((stored(&store, "locks/a").await[0], program.format_version()), (11, NEW));
 }
 
 #[tokio::test(start_paused = true)]

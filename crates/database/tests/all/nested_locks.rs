@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use tenure_core::{Acquire, Change, FormatVersion, Granted, Refusal, WaitLink};
+use tenure_core::{Acquire, Change, Granted, Refusal, WaitLink};
 use tenure_database::{Database, Event, Scope};
 use tenure_store::Store;
 
 use crate::counted_store::{CountedStore, Watches};
 use crate::fixture::*;
-use crate::format_versions::start_with;
 
 pub(crate) fn under(outer: &Granted, lock: &str) -> Acquire {
     Acquire { under: outer.lease.map(|lease| lease.hash()), ..lasting(lock, LONG) }
@@ -23,18 +22,16 @@ pub(crate) async fn two_coordinators() -> (Database, Database, Arc<CountedStore>
 }
 
 #[tokio::test(start_paused = true)]
-async fn coordinator_that_starts_later_finds_the_deadlock_in_each_format() {
-    for format in FormatVersion::FIRST_OF_RECORDS.get()..=FormatVersion::LATEST.get() {
-        let (store, format) = (store(), FormatVersion::new(format));
-        let one = start_with(&store, format).await.unwrap();
-        let (a, b) = (take(&one, lasting("a", LONG)).await, take(&one, lasting("b", LONG)).await);
-        let _waiting = queue(&one, under(&a, "b")).await;
-        let other = start_with(&store, format).await.unwrap();
-        assert!(matches!(refused(&other, under(&b, "a")).await, Refusal::Deadlock(_)), "{format}");
-        assert_eq!(other.lock(&name("b")).await.unwrap().queue[0].under, Some(name("a")));
-        let waits = other.waits_of_holder(&name("a"), a.token()).await.unwrap();
-        assert_eq!((&waits[0].lock, waits[0].link), (&name("b"), WaitLink::Nested));
-    }
+async fn coordinator_that_starts_later_finds_the_deadlock() {
+    let store = store();
+    let one = coordinator(&store, Scope::All).await;
+    let (a, b) = (take(&one, lasting("a", LONG)).await, take(&one, lasting("b", LONG)).await);
+    let _waiting = queue(&one, under(&a, "b")).await;
+    let other = coordinator(&store, Scope::All).await;
+    assert!(matches!(refused(&other, under(&b, "a")).await, Refusal::Deadlock(_)));
+    assert_eq!(other.lock(&name("b")).await.unwrap().queue[0].under, Some(name("a")));
+    let waits = other.waits_of_holder(&name("a"), a.token()).await.unwrap();
+    assert_eq!((&waits[0].lock, waits[0].link), (&name("b"), WaitLink::Nested));
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use parking_lot::Mutex;
-use tenure_core::{
-    Acquire, Answer, Claim, FormatVersion, Granted, Lease, LeaseRecord, Refusal, Settled, Want,
-};
+use tenure_core::{Acquire, Answer, Claim, Granted, Lease, LeaseRecord, Refusal, Settled, Want};
 use tenure_database::{Database, Outcome, Scope};
 use tenure_store::{Expected, Key, Listed, Page, Prefix, Store, StoreError};
 use tokio::time::{sleep, timeout};
@@ -16,7 +14,6 @@ use tokio::time::{sleep, timeout};
 use crate::faulty_store::{WriteFault, with_write_faults};
 use crate::fixture::*;
 use crate::foreign_records::put;
-use crate::format_versions::start_with;
 
 /// The holder and the waiters of the lock `a`.
 struct Clients {
@@ -150,22 +147,6 @@ async fn queue_of_several_coordinators_is_served_in_order_and_leaves_no_page() {
         clients.serve_all(&coordinator(&store, scope).await).await;
         wait_until(async || pages(&store).await.rows.is_empty()).await;
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn queue_and_history_outlast_a_raise_of_the_format() {
-    let store = store();
-    let old = start_with(&store, FormatVersion::HISTORY_KEYS).await.unwrap();
-    let mut clients = Clients::new(&old, 40).await;
-    let first = clients.holder.clone();
-    clients.hand_over(&old).await;
-    assert!(pages(&store).await.rows.is_empty());
-    clients.hand_over(&start_with(&store, FormatVersion::PAGES).await.unwrap()).await;
-    assert_eq!(pages(&store).await.rows.len(), 1);
-    let later = coordinator(&store, Scope::All).await;
-    assert_eq!(later.lock(&name("a")).await.unwrap().history.len(), 2);
-    assert!(matches!(release(&later, &first).await, Answer::Released(_)), "a repeated release");
-    clients.serve_all(&later).await;
 }
 
 #[tokio::test(start_paused = true)]

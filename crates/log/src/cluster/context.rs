@@ -125,6 +125,12 @@ impl ClusterContext {
         self.versions().own(self.state_machine.format())
     }
 
+    /// Whether the state has a format that this program only reads. A leader of the last release would then replace commands
+    /// by others.
+    pub(super) fn has_old_format(&self) -> bool {
+        self.state_machine.format() < FormatVersion::OLDEST_WRITTEN
+    }
+
     /// The higher format version that the leader should write to the log now, if there is one.
     pub(crate) fn next_format(&self) -> Option<FormatVersion> {
         let (current, known) = (self.state_machine.format(), self.versions().format_max());

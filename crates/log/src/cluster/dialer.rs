@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tenure_core::RULES;
+use tenure_core::{FormatVersion, RULES};
 
 use super::handshake::{
     Handshake, NodeInfo, Rejection, RejectionKind, Response, other_data, rejected, send_handshake,
@@ -79,7 +79,7 @@ impl Dialer {
 
     /// Rejects a node whose program was too old for this node's state at the last handshake.
     pub(super) fn check_version(&self, node: u64) -> Result<(), Rejection> {
-        let needed = self.state_machine.format();
+        let needed = self.state_machine.format().max(FormatVersion::OLDEST_WRITTEN);
         match self.versions.format_max_of(node) {
             Some(known) if known < needed => Err(Rejection::too_old(node, known, needed)),
             _ => Ok(()),

@@ -24,8 +24,7 @@ use tenure_core::{Command, Unready};
 use super::context::{ClusterContext, LEADER_RETRY_DELAY, NO_QUORUM_AFTER};
 use super::membership::Leadership;
 use super::message::{ForwardedBatch, Request};
-use super::peer_connection::PeerConnection;
-use crate::proposal::for_format;
+use super::peer_connection::{PIPELINED_CALLS_MAX, PeerConnection};
 use crate::proposer::drain_queue;
 use crate::queue::Disconnect;
 use crate::runtime::{Instant, sleep, timeout};
@@ -99,15 +98,9 @@ async fn forward_next(context: &ClusterContext, leadership: Leadership) {
 }
 
 fn take_batch(context: &ClusterContext, leadership: Leadership) -> Option<ForwardedBatch> {
-    let mut drained = drain_queue(&context.state_machine, disconnect_command);
+    let drained = drain_queue(&context.state_machine, disconnect_command);
     if drained.commands.is_empty() {
         return None;
-    }
-    // An older leader must be able to decode the batch. Each leader converts it to the format of the log.
-    if let Some(known) =
-        leadership.leader.and_then(|leader| context.versions().format_max_of(leader))
-    {
-        drained.commands = for_format(drained.commands, known);
     }
     let (id, commands) = context.queue().forward(leadership.term, drained);
     Some(ForwardedBatch { term: leadership.term, id, commands })
@@ -125,6 +118,9 @@ fn disconnect_command(disconnect: &Disconnect, in_session: bool) -> Command {
 
 /// Waits for a leader that can be reached.
 async fn reachable_leader(context: &ClusterContext) -> Leadership {
+    while context.has_old_format() {
+        sleep(LEADER_RETRY_DELAY).await;
+    }
     loop {
         let leadership = context.membership.leadership();
         match leadership.leader {
@@ -181,7 +177,7 @@ async fn send_batches(
 ) {
     let mut calls = VecDeque::new();
     while !unaccepted.is_empty() {
-        let has_room = calls.len() < connection.pipelined_calls_max();
+        let has_room = calls.len() < PIPELINED_CALLS_MAX;
         if has_room && let Some(batch) = unaccepted.get(calls.len()) {
             // The leader accepts `ForwardNext` only if it has accepted the batch before it.
             let request = if calls.is_empty() { Request::Forward } else { Request::ForwardNext };

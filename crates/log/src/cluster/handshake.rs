@@ -74,7 +74,6 @@ pub(super) enum RejectionKind {
 }
 
 impl Rejection {
-    /// Programs before format version 5 send and recognise only this text.
     pub(super) fn removed(node: u64) -> Self {
         let why = format!("node {node} was removed: it is not a member of this cluster");
         Rejection { kind: RejectionKind::Removed, why }
@@ -82,7 +81,7 @@ impl Rejection {
 
     pub(super) fn too_old(node: u64, known: FormatVersion, needed: FormatVersion) -> Self {
         let why = format!(
-            "the cluster has format version {needed}, and node {node} knows only up to {known}: install a newer version of \
+            "the cluster needs format version {needed}, and node {node} knows only up to {known}: install a newer version of \
              Tenure on node {node}"
         );
         Rejection { kind: RejectionKind::TooOld, why }
@@ -119,7 +118,7 @@ pub(super) async fn send_handshake(
     stream.flush().await?;
     let (protocol, body) = read_frame(stream).await?;
     check_protocol(protocol)?;
-    decode_response(&body, handshake.from.node)
+    decode_response(&body)
 }
 
 /// Reads the caller's handshake. The inner error is for the caller: it speaks another version of the protocol.
@@ -139,25 +138,15 @@ pub(super) async fn send_response(
     stream.flush().await
 }
 
-/// Each program reads the parts that it knows: the first since format version 1, the second since 2, the others since 5.
+/// The parts are encoded by position. The second repeats a field of the third, and 0.7.0 expects it.
 fn encodable((reply, version): Response) -> impl Serialize {
     let kind = reply.as_ref().err().map_or(RejectionKind::Other, |rejection| rejection.kind);
     (reply.map_err(|rejection| rejection.why), version.format_allowed, version, kind)
 }
 
-fn decode_response(body: &[u8], caller: u64) -> io::Result<Response> {
-    let (reply, rest): (Result<HandshakeReply, String>, _) =
+fn decode_response(body: &[u8]) -> io::Result<Response> {
+    let ((reply, _, version), rest): ((Result<_, String>, FormatVersion, _), _) =
         postcard::take_from_bytes(body).map_err(invalid)?;
-    let (format_max, rest) = match rest.is_empty() {
-        true => (FormatVersion::FIRST, rest),
-        false => postcard::take_from_bytes(rest).map_err(invalid)?,
-    };
-    if rest.is_empty() {
-        let removed = Rejection::removed(caller);
-        let reply = reply.map_err(|why| if why == removed.why { removed } else { why.into() });
-        return Ok((reply, NodeVersion::of_old_program(format_max)));
-    }
-    let (version, rest) = postcard::take_from_bytes(rest).map_err(invalid)?;
     // A later program may have more kinds.
     let kind = decode(rest).unwrap_or(RejectionKind::Other);
     Ok((reply.map_err(|why| Rejection { kind, why }), version))
@@ -238,36 +227,11 @@ mod tests {
         assert!(refused.contains("version 2") && refused.contains("this one 1"), "{refused}");
     }
 
-    fn decoded(sent: &impl Serialize) -> Response {
-        decode_response(&postcard::to_stdvec(sent).unwrap(), 2).unwrap()
-    }
-
-    fn version() -> NodeVersion {
-        Versions::new(Program::default(), Some(FormatVersion::END_DELAY))
-            .own(FormatVersion::SHORTEN)
-    }
-
     #[test]
-    fn old_and_new_programs_read_each_other() {
-        let reply = || HandshakeReply { node: OWN, known_position: None };
-        let old = Ok::<_, String>(reply());
-        assert_eq!(decoded(&old).1.program.format_max.get(), 1);
-        assert_eq!(decoded(&(&old, 4_u64)).1.program.format_max.get(), 4);
-        let new = encodable((Ok(reply()), version()));
-        assert_eq!(decoded(&new).1, version());
-        let read_by_old: (Result<HandshakeReply, String>, u64) =
-            decode(&postcard::to_stdvec(&new).unwrap()).unwrap();
-        assert_eq!((read_by_old.0.unwrap().node, read_by_old.1), (OWN, 4));
-    }
-
-    #[test]
-    fn removal_is_recognised_by_its_kind_or_by_the_text_of_an_old_program() {
-        let reworded = Rejection { kind: RejectionKind::Removed, why: "other words".into() };
-        assert_eq!(
-            decoded(&encodable((Err(reworded.clone()), version()))).0.unwrap_err(),
-            reworded
-        );
-        let old = Err::<(), _>("node 2 was removed: it is not a member of this cluster");
-        assert_eq!(decoded(&(old, 4_u64)).0.unwrap_err().kind, RejectionKind::Removed);
+    fn response_has_its_version_and_the_kind_of_its_rejection() {
+        let version = Versions::new(Program::default(), None).own(FormatVersion::OLDEST_WRITTEN);
+        let sent = encodable((Err(Rejection::removed(2)), version.clone()));
+        let (reply, read) = decode_response(&postcard::to_stdvec(&sent).unwrap()).unwrap();
+        assert_eq!((reply.unwrap_err(), read), (Rejection::removed(2), version));
     }
 }

@@ -65,7 +65,7 @@ impl ClusterContext {
 
     /// Starts an election if this node still follows that leader.
     pub(super) async fn take_over(&self, from: Option<StoredVote>, last: Option<EntryId>) {
-        let from = from.unwrap_or_else(|| self.raft_metrics(|metrics| stored_vote(&metrics.vote)));
+        let Some(from) = from else { return };
         if from.committed && from.node != self.membership.node && self.may_lead() {
             let request =
                 TransferLeaderRequest::new(vote(from), self.membership.node, last.map(log_id));
@@ -93,12 +93,10 @@ impl ClusterContext {
             None => {
                 let matched =
                     self.raft_metrics(|metrics| metrics.replication.clone()).unwrap_or_default();
-                // An earlier program would need an ordinary election.
                 let best = voters.into_iter().max_by_key(|voter| {
                     (
                         self.is_responsive(*voter),
                         self.is_nearly_current(*voter),
-                        self.versions().format_max_of(*voter),
                         matched.get(voter).copied(),
                     )
                 });

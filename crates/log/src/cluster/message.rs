@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-use serde::{Deserialize, Deserializer, Serialize};
+use serde::{Deserialize, Serialize};
 use tenure_core::{Command, Time};
 
 use super::change::ClusterChange;
@@ -22,8 +22,7 @@ pub(crate) enum Request<'a> {
         vote: StoredVote,
         /// The last entry of the candidate's log.
         last: Option<EntryId>,
-        /// The leader that has chosen it as its successor. Earlier programs end the request before this, and ignore it.
-        #[serde(deserialize_with = "default_if_missing")]
+        /// The leader that has chosen it as its successor.
         transfer_from: Option<StoredVote>,
     },
     /// A chunk of a snapshot: [`SnapshotReply`].
@@ -33,14 +32,11 @@ pub(crate) enum Request<'a> {
     /// The entry that a node must have applied before it can serve a linearizable read: an optional [`ReadIndexReply`].
     /// `None` if the receiver does not lead.
     ReadIndex,
-    /// The leader tells its chosen successor to start an election (Raft's *TimeoutNow*): `()`. Earlier programs send no
-    /// fields, and start an ordinary election.
+    /// The leader tells its chosen successor to start an election (Raft's *TimeoutNow*): `()`.
     TransferLeadership {
-        /// The leader and its term.
-        #[serde(deserialize_with = "default_if_missing")]
+        /// The leader and its term. Never `None`.
         from: Option<StoredVote>,
         /// An entry that the successor must wait for.
-        #[serde(deserialize_with = "default_if_missing")]
         last: Option<EntryId>,
     },
     /// The state of the cluster: [`Report`](super::report::Report).
@@ -62,27 +58,18 @@ pub(crate) enum Request<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ReadIndexReply {
     pub(crate) last: EntryId,
-    /// The leader's clock when the request arrived. Earlier programs end the reply before it, and ignore it.
-    #[serde(deserialize_with = "default_if_missing")]
+    /// The leader's clock when the request arrived.
     pub(crate) time: Option<Time>,
 }
 
-fn default_if_missing<'de, D: Deserializer<'de>, T: Deserialize<'de> + Default>(
-    from: D,
-) -> Result<T, D::Error> {
-    Ok(T::deserialize(from).unwrap_or_default())
-}
-
-/// The reply to a ping. Earlier versions send an empty one, and ignore this.
+/// The reply to a ping.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct PingReply {
     /// Whether the node is about to stop.
     pub(crate) is_stopping: bool,
     /// The slowest of its recent syncs.
     pub(crate) slowest_sync: Option<Duration>,
-    /// Whether it handles the requests of a connection in their order, and knows [`Request::ForwardNext`]. Earlier programs
-    /// end the reply before this.
-    #[serde(deserialize_with = "default_if_missing")]
+    /// Always true. Without it, a node of 0.7.0 sends one call at a time.
     pub(crate) keeps_order: bool,
 }
 
@@ -173,43 +160,4 @@ pub(crate) struct Broadcast<'a> {
     /// Pairs of topic and data.
     #[serde(borrow)]
     pub(super) messages: Vec<(&'a str, &'a str)>,
-}
-
-#[cfg(test)]
-mod tests {
-    use postcard::{from_bytes, to_stdvec};
-
-    use super::*;
-
-    #[test]
-    fn ping_reply_of_an_earlier_program_promises_no_order() {
-        let earlier = (true, Some(Duration::from_secs(1)));
-        let read: PingReply = from_bytes(&to_stdvec(&earlier).unwrap()).unwrap();
-        assert_eq!(((read.is_stopping, read.slowest_sync), read.keeps_order), (earlier, false));
-        let new = to_stdvec(&PingReply { keeps_order: true, ..read }).unwrap();
-        assert_eq!(from_bytes(&new), Ok(earlier));
-        assert!(from_bytes::<PingReply>(&new).unwrap().keeps_order);
-    }
-
-    #[test]
-    fn vote_and_transfer_of_an_earlier_program_are_understood() {
-        assert!(matches!(
-            from_bytes(&[1, 7, 2, 0, 0]),
-            Ok(Request::Vote { transfer_from: None, .. })
-        ));
-        assert!(matches!(
-            from_bytes(&[5]),
-            Ok(Request::TransferLeadership { from: None, last: None })
-        ));
-    }
-
-    #[test]
-    fn read_index_is_understood_with_and_without_the_time() {
-        let last = EntryId { term: 1, node: 2, index: 3 };
-        let reply = |time| Some(ReadIndexReply { last, time });
-        let new = to_stdvec(&reply(Some(Time::MAX))).unwrap();
-        assert_eq!(from_bytes(&new), Ok(reply(Some(Time::MAX))));
-        assert_eq!(from_bytes(&new), Ok(Some(last)));
-        assert_eq!(from_bytes(&to_stdvec(&Some(last)).unwrap()), Ok(reply(None)));
-    }
 }

@@ -28,12 +28,12 @@ pub(super) const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Messages that wait to be sent on one connection. A sender waits while there are more.
 pub(super) const QUEUED_FRAMES_MAX: usize = 64;
 /// Appends, or forwarded batches, that are sent to one node before the first has a reply.
-const PIPELINED_CALLS_MAX: usize = 100;
+pub(crate) const PIPELINED_CALLS_MAX: usize = 100;
 /// Queued messages are sent together up to this size.
 const WRITE_BYTES_MAX: usize = 64 * 1024;
 /// The call number of a ping.
 pub(super) const PING: u64 = 0;
-/// The call number of messages that get no reply. Earlier versions reply to them, too.
+/// The call number of messages that get no reply.
 pub(super) const NOTICE: u64 = u64::MAX;
 
 /// Why a call has no reply. The request may have arrived.
@@ -79,11 +79,6 @@ impl PeerConnection {
     /// Whether the node is connected.
     pub(crate) fn is_open(&self) -> bool {
         self.calls.borrow().is_some()
-    }
-
-    /// How many calls whose order matters may wait for their replies.
-    pub(crate) fn pipelined_calls_max(&self) -> usize {
-        if self.ping_reply().keeps_order { PIPELINED_CALLS_MAX } else { 1 }
     }
 
     /// Resolves once the node is connected.

@@ -50,6 +50,8 @@ impl ClusterContext {
             Some(Fault::LeaderUnreachable(leader))
         } else if delay >= STALL_MAX {
             Some(Fault::Behind)
+        } else if self.has_old_format() {
+            Some(Fault::OldFormat)
         } else {
             let is_late = self.queue().forwarded_for(now).is_some_and(|time| time >= STALL_MAX);
             is_late.then_some(Fault::Unanswered)

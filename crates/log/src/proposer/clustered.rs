@@ -12,7 +12,7 @@ use super::pipeline::{Pipeline, RaftStopped};
 use crate::clock::LogClock;
 use crate::cluster::context::ClusterContext;
 use crate::injected_bug::{InjectedBug, has_bug};
-use crate::proposal::{Proposal, for_format};
+use crate::proposal::Proposal;
 use crate::runtime::{Instant, after_ready_tasks, sleep, sleep_until};
 use crate::wal::record::Origin;
 
@@ -70,7 +70,7 @@ impl Proposer {
         self.monitor.metrics.elected();
         context.inbox.open(term);
         // Clients of the former leader may be disconnected. The nodes announce the listeners that they have.
-        let raise = context.next_format().map(Command::raise_format);
+        let raise = context.next_format().map(|to| Command::RaiseFormat { to });
         self.write_own(raise.into_iter().chain([Command::NewTerm]).collect(), term).await?;
         // Waiting clients in sessions count as connected: most are connected to another node, and a lock that is
         // released now is granted to the next of them at once.
@@ -87,8 +87,8 @@ impl Proposer {
             self.pipeline.drain_to(UNAPPLIED_ENTRIES_MAX - 1).await?;
             // Batches that have arrived during the last sync are read first, and share this entry.
             after_ready_tasks(SIMULATED_READ_DELAY_MAX).await;
-            if let Some(format) = context.next_format().filter(|_| context.inbox.is_open()) {
-                self.write_own(vec![Command::raise_format(format)], term).await?;
+            if let Some(to) = context.next_format().filter(|_| context.inbox.is_open()) {
+                self.write_own(vec![Command::RaiseFormat { to }], term).await?;
             }
             let batches = context.inbox.take();
             let ids = batches.iter().map(|batch| batch.id).collect();
@@ -98,7 +98,6 @@ impl Proposer {
                 commands.push(Command::Tick);
             }
             if !commands.is_empty() {
-                let commands = for_format(commands, self.state_machine.format());
                 let proposal = self.forwarded_proposal(commands, Origin { term, batches: ids });
                 self.write(proposal).await?;
             }

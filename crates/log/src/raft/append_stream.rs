@@ -14,7 +14,7 @@ use super::types::{
     LogId, Types, Vote, entry_id, log_id, replied_vote, stored_vote, to_stored_entry,
 };
 use crate::cluster::message::{AppendReply, AppendRequest, Request};
-use crate::cluster::peer_connection::{PeerConnection, PendingCall, RpcError};
+use crate::cluster::peer_connection::{PIPELINED_CALLS_MAX, PeerConnection, PendingCall, RpcError};
 use crate::injected_bug::{InjectedBug, has_bug};
 use crate::runtime::{Sleep, sleep};
 use crate::wal::position::LogPosition;
@@ -78,7 +78,7 @@ impl<S: Stream<Item = RaftRequest> + Unpin> AppendStream<S> {
 
     fn has_room(&self) -> bool {
         let bytes: usize = self.in_flight.iter().map(|sent| sent.bytes).sum();
-        self.in_flight.len() < self.connection.pipelined_calls_max() && bytes < IN_FLIGHT_BYTES_MAX
+        self.in_flight.len() < PIPELINED_CALLS_MAX && bytes < IN_FLIGHT_BYTES_MAX
     }
 
     async fn send(&mut self, request: &RaftRequest) -> Result<(), RpcError> {

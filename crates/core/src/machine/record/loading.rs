@@ -61,9 +61,7 @@ impl Machine {
 
     /// The state to write. It shares the unchanged tickets with the one that was loaded.
     pub fn save(&mut self) -> Arc<RecordState> {
-        if self.format >= FormatVersion::PAGES {
-            self.state.ended_leases.shorten_keys();
-        }
+        self.state.ended_leases.shorten_keys();
         self.trim_record();
         let LoadedRecord { state, changed, .. } = take(&mut self.loaded);
         let mut tickets = state.map(|before| before.tickets.clone()).unwrap_or_default();

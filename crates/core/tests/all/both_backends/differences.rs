@@ -126,7 +126,7 @@ impl Differences {
         self.claim(&acquire.request, names_of(acquire))?;
         if acquire.wants.len() > 1 {
             self.owners_of_several.extend(acquire.owner_hash());
-            // A database would take each part for the start of a job: see "Earlier clients" in `docs/design/jobs.md`.
+            // A database would take each part for the start of a job: see "Runs with a delay" in `docs/design/jobs.md`.
             if acquire.attributes.purpose == Some(Purpose::Job) {
                 acquire.at_least = Duration::ZERO;
             }

@@ -1,20 +1,18 @@
 //! Makes the pins of the latest format from random commands and the results of today's rules.
 
-use tenure_core::{Batch, Command, FormatVersion};
+use tenure_core::{Batch, FormatVersion};
 
 use super::{Run, Step, digest};
-use crate::backend::{Backend, Operation, Storage};
+use crate::backend::{Backend, Operation, Storage, within};
 use crate::commands::{Focus, Generator, Plan};
 
 const LATEST: FormatVersion = FormatVersion::LATEST;
 
 /// The name of each pin, and its runs.
-pub(super) fn pins() -> [(String, Vec<Run>); 3] {
-    let of_format = runs(|plan, _| with_results(plan, steps(plan, &[LATEST], 150, 0), &[LATEST]));
-    let rising = runs(|plan, all| with_results(plan, steps(plan, all, 20, 1), &all[..1]));
-    let lowered =
-        runs(|plan, all| with_results(plan, steps(plan, &[LATEST], 50, 2), &all[..all.len() - 1]));
-    [("format", of_format), ("rising-to", rising), ("lowered-from", lowered)]
+pub(super) fn pins() -> [(String, Vec<Run>); 2] {
+    let of_format = runs(|plan, _| with_results(plan, steps(plan, &[LATEST], 150, 0), LATEST));
+    let rising = runs(|plan, all| with_results(plan, steps(plan, all, 20, 1), all[0]));
+    [("format", of_format), ("rising-to", rising)]
         .map(|(kind, runs)| (format!("{kind}-{LATEST}"), runs))
 }
 
@@ -34,8 +32,7 @@ fn steps(plan: Plan, formats: &[FormatVersion], batches: u64, series: u64) -> Ve
         let run = [series, format.get(), plan.storage as u64, plan.focus as u64];
         let seed = (run.iter().fold(0, |seed, part| seed << 8 | part) << 16) + number;
         let (mut batch, mut operations) = generator.draw(&backend.machine, seed);
-        let lower = |command: Command| command.for_version(format);
-        batch.commands = batch.commands.into_iter().map(lower).collect();
+        batch.commands = batch.commands.iter().map(|it| within(format, it)).collect();
         if number == 0 && format != formats[0] {
             operations.insert(0, Operation::RaiseFormat(format));
         }
@@ -46,16 +43,13 @@ fn steps(plan: Plan, formats: &[FormatVersion], batches: u64, series: u64) -> Ve
     steps
 }
 
-fn with_results(plan: Plan, steps: Vec<Step>, formats: &[FormatVersion]) -> Run {
-    let digests = |format: &FormatVersion| {
-        let mut backend = Backend::new(plan.storage, *format);
-        let digests = steps.iter().map(|step| {
-            let batch: Batch = postcard::from_bytes(&step.batch).expect("it was just encoded");
-            let applied = backend.apply(&batch, &step.operations);
-            digest(&batch, &applied, &backend)
-        });
-        (*format, digests.collect())
-    };
-    let results = formats.iter().map(digests).collect();
+fn with_results(plan: Plan, steps: Vec<Step>, format: FormatVersion) -> Run {
+    let mut backend = Backend::new(plan.storage, format);
+    let digests = steps.iter().map(|step| {
+        let batch: Batch = postcard::from_bytes(&step.batch).expect("it was just encoded");
+        let applied = backend.apply(&batch, &step.operations);
+        digest(&batch, &applied, &backend)
+    });
+    let results = vec![(format, digests.collect())];
     Run { storage: plan.storage, steps, results }
 }

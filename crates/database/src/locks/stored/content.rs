@@ -1,4 +1,4 @@
-//! What a lock's record and its pages contain together, and how that is stored in each format version.
+//! What a lock's record and its pages contain together, and how that is stored.
 
 use std::sync::Arc;
 
@@ -58,14 +58,7 @@ impl RecordContent {
     }
 
     /// The metadata and the body of the record. Keeps only the pages of `layout`.
-    pub(crate) fn encode(
-        &mut self,
-        format: FormatVersion,
-        layout: TicketLayout,
-    ) -> (RecordMetadata, Vec<u8>) {
-        if format < FormatVersion::PAGES {
-            return ((*self.metadata).clone(), self.open(Time::ZERO, format).close());
-        }
+    pub(crate) fn encode(&mut self, layout: TicketLayout) -> (RecordMetadata, Vec<u8>) {
         let references: Vec<PageReference>;
         (references, self.pages) = layout.paged.into_iter().unzip();
         let body = postcard::to_stdvec(&(references, layout.inline, self.state.head()));

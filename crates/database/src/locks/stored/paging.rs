@@ -21,7 +21,7 @@
 use std::sync::Arc;
 
 use futures::future::{join_all, try_join_all};
-use tenure_core::{FormatVersion, LockName, long_timer};
+use tenure_core::{LockName, long_timer};
 use tenure_store::{Expected, Found, Key, KeyWrite, Written};
 
 use crate::conditional_write::ConditionalWrite;
@@ -66,7 +66,7 @@ impl Locks {
         let layout = content.layout();
         // The write that creates a record gets no pages. Its condition "absent" becomes true again after a deletion, so
         // `check_page` could never rule out that it still succeeds.
-        if before.format < FormatVersion::PAGES || before.expected == Expected::Absent {
+        if before.expected == Expected::Absent {
             return layout;
         }
         let pages = layout.new_pages(self.context.inline_tickets_max);
@@ -124,7 +124,7 @@ impl Locks {
         else {
             return Ok(());
         };
-        let (metadata, body) = content.encode(record.format, content.layout());
+        let (metadata, body) = content.encode(content.layout());
         // Keep the list of recent writers: one whose write got no response looks for itself there.
         let record = LockRecord { changes: Vec::new(), metadata, body, ..(*record).clone() };
         let (key, value) = (&lock_key(name), Some(record.encode()));

@@ -14,8 +14,7 @@ use crate::record::{
 
 /// Prefix of the keys of locks.
 pub(crate) const LOCKS: &str = "locks/";
-/// The tag of the section with the attributes of the changes, by their index. Programs without sections ignore it, and drop
-/// it together with those changes.
+/// The tag of the section with the attributes of the changes, by their index.
 const CHANGE_ATTRIBUTES: u32 = 1;
 
 pub(crate) fn lock_key(name: &LockName) -> Key {
@@ -71,7 +70,7 @@ impl LockRecord {
         } else {
             encode_in(self.format, &(self, sections))
         };
-        if self.format >= FormatVersion::PAGES { compress(&plain) } else { plain }
+        compress(&plain)
     }
 
     pub(crate) fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
@@ -112,7 +111,7 @@ mod tests {
     use tenure_core::{Action, LockChange, Owner, Purpose, Revision};
 
     use super::*;
-    use crate::record::{BASE_FORMAT, encode};
+    use crate::record::encode;
 
     #[test]
     fn the_format_of_the_body_is_a_list_of_numbers() {
@@ -122,7 +121,7 @@ mod tests {
         let listed = encode(&(&authors, now, wall, &changes, &metadata, &body));
         let sections = Sections::default();
         let record = LockRecord {
-            format: BASE_FORMAT,
+            format: FormatVersion::LATEST,
             authors,
             now,
             wall,
@@ -131,7 +130,7 @@ mod tests {
             body,
             sections,
         };
-        assert_eq!(record.encode(), listed);
+        assert_eq!(decompress(&record.encode()).unwrap()[1..], listed[1..]);
         assert_eq!(LockRecord::decode(&listed).unwrap().body, record.body);
     }
 
@@ -149,7 +148,8 @@ mod tests {
         let beginning = (Authors::default(), Time::ZERO, WallTime(8), vec![change(None)]);
         let old = encode(&(beginning, RecordMetadata::default(), "body"));
         assert_eq!(lock_changes(&old), [change(job)]);
-        let mut record = LockRecord::decode(&old).unwrap();
+        let mut record =
+            LockRecord { format: FormatVersion::LATEST, ..LockRecord::decode(&old).unwrap() };
         record.changes.push(change(election));
         record.sections.put(900, &7);
         assert_eq!(lock_changes(&record.encode()), [change(job), change(election)]);

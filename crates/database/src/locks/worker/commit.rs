@@ -172,7 +172,7 @@ impl Locks {
         layout: TicketLayout,
         author: Author,
     ) -> LockRecord {
-        let (metadata, body) = content.encode(snapshot.format, layout);
+        let (metadata, body) = content.encode(layout);
         LockRecord {
             format: snapshot.format,
             authors: snapshot.authors().with(author),

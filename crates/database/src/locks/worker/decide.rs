@@ -174,7 +174,7 @@ fn apply_commands(
     applied
 }
 
-/// Adapts a command to the format of the record, and to several coordinators:
+/// Adapts a command to several coordinators:
 ///
 /// - After a disconnect, a client that may return keeps a lock that was granted meanwhile, for the lock's TTL. It may
 ///   have reconnected to another coordinator and received the grant there.
@@ -199,7 +199,7 @@ fn adapt_command(
         }
         _ => {}
     }
-    command.for_version(machine.format())
+    command
 }
 
 /// Extends the queue positions of connected clients, however long this process was suspended.

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use tenure_core::{
-    Answer, Command, Condition, FormatVersion, Granted, Put, Renew, RowKey, RowName, RowValue,
-    SessionHandle, SubmitError, TableName, Target, Unready, WriteRow,
+    Answer, Command, Condition, Granted, Put, Renew, RowKey, RowName, RowValue, SessionHandle,
+    SubmitError, TableName, Target, Unready, WriteRow,
 };
 use tenure_database::Database;
 use tokio::time::{Instant, sleep, timeout};
@@ -20,7 +20,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_millis(200);
 const LOCKED_ROWS: usize = 12;
 
 async fn server() -> (Arc<BatchingStore>, Database) {
-    server_of("postgres", FormatVersion::LATEST).await
+    server_of("postgres").await
 }
 
 fn key_of(session: &SessionHandle) -> String {

@@ -4,9 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use tenure_core::{
-    Acquire, Answer, Caller, Command, FormatVersion, KeptAlive, KeyName, SubmitError,
-};
+use tenure_core::{Acquire, Answer, Caller, Command, KeptAlive, KeyName, SubmitError};
 use tenure_database::{Database, Reply, Scope};
 use tenure_store::Store;
 use tokio::time::sleep;
@@ -20,7 +18,7 @@ use crate::fixture::*;
 const COMMIT_TIME: Duration = Duration::from_millis(900);
 
 async fn server() -> (Arc<BatchingStore>, Database) {
-    server_of("postgres", FormatVersion::LATEST).await
+    server_of("postgres").await
 }
 
 /// Asks for so many new locks, one after each pause, without waiting for them.

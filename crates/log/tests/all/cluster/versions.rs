@@ -1,15 +1,13 @@
 //! The format version of a cluster, with nodes that are older, held back or down.
 
-use std::time::Duration;
-
-use tenure_core::{Answer, Command, FormatVersion, Machine, Refusal, Shorten, Time};
+use tenure_core::{Command, FormatVersion, Machine};
 use tenure_log::{ClusterChange, Log, OpenError, Options, Program};
 
 use super::nodes::{Nodes, submit_until_answered};
 use crate::clock::{PausedClock, eventually};
-use crate::commands::{acquire, granted, name};
+use crate::commands::{acquire, granted};
 
-const OLD: FormatVersion = FormatVersion::END_DELAY;
+const OLD: FormatVersion = FormatVersion::OLDEST_WRITTEN;
 const NEW: FormatVersion = FormatVersion::LATEST;
 
 fn old_program() -> Program {
@@ -46,20 +44,6 @@ async fn cluster_that_restarts_without_a_node_keeps_its_format() {
         }
         restart(&mut nodes, &[1, 2]).await;
         assert_eq!(format(&nodes, 2).await, version);
-        let (lease, ttl) = (acquire("l0", 0).lease.hash(), Duration::from_secs(1));
-        let shorten = Shorten {
-            name: name("l0"),
-            lease,
-            ttl,
-            if_expires_at: Time::ZERO,
-            attributes: Default::default(),
-        };
-        let reply = nodes.log(2).submit(Command::Shorten(Box::new(shorten))).await.unwrap();
-        assert_eq!(
-            reply.answer,
-            Answer::Refused(Refusal::DeadlineChanged.into()),
-            "the rule has run"
-        );
         nodes.stop().await;
     }
 }
@@ -107,7 +91,7 @@ async fn older_program_cannot_be_added() {
     let adding = nodes.log(1).change_cluster(ClusterChange::Add { id: 4, peer: others.address(4) });
     let (opened, added) = tokio::join!(opening, adding);
     for refusal in [opened.unwrap_err().to_string(), added.unwrap_err().to_string()] {
-        assert!(refusal.contains("only up to 4: install a newer version"), "{refusal}");
+        assert!(refusal.contains("only up to 10: install a newer version"), "{refusal}");
     }
     assert_eq!(nodes.log(1).cluster().await.unwrap().members.len(), 3);
     nodes.stop().await;
