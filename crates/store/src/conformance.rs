@@ -19,16 +19,6 @@ pub(crate) use watches::ChangeStream;
 
 use futures::future::BoxFuture;
 
-/// The former name of [`Fixture`].
-#[doc(hidden)]
-#[deprecated(note = "use `Fixture`")]
-pub type Ground = Fixture;
-
-/// The former name of [`Violation`].
-#[doc(hidden)]
-#[deprecated(note = "use `Violation`")]
-pub type Broken = Violation;
-
 /// A guarantee that the suite checks.
 pub struct Promise {
     /// Its topic, in words joined by underscores.
@@ -151,11 +141,4 @@ pub async fn assert_promise(name: &str, fixture: &Fixture) {
     if let Err(violation) = (promise.run)(fixture).await {
         panic!("{} breaks `{name}`: {violation}", fixture.store.capabilities().driver);
     }
-}
-
-/// The former name of [`assert_promise`].
-#[doc(hidden)]
-#[deprecated(note = "use `assert_promise`")]
-pub async fn keep(name: &str, fixture: &Fixture) {
-    assert_promise(name, fixture).await;
 }

@@ -78,10 +78,3 @@ pub use revision::{Expected, Revision};
 pub use store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Versioned, Written};
 pub use url::{BadUrl, StoreUrl};
 pub use url_aliases::driver_of_scheme;
-
-/// Former names of [`DriverInfo`], [`DRIVERS`] and [`find_driver`].
-#[doc(hidden)]
-#[deprecated(note = "use `DriverInfo`, `DRIVERS` and `find_driver`")]
-pub mod sheet {
-    pub use crate::{DRIVERS as SHEETS, DriverInfo as Sheet, find_driver as of};
-}

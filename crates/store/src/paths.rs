@@ -73,22 +73,6 @@ impl PathResolver {
         joined(&self.base, &self.with_home(written))
     }
 
-    /// The full path of a file that is only read.
-    pub fn file(&mut self, written: &Path) -> PathBuf {
-        let (full, literal) = (self.full(written), joined(&self.working, written));
-        if is_same(&full, &literal) || !literal.exists() {
-            return full;
-        }
-        if !full.exists() {
-            return self.use_literal(written, &full, literal);
-        }
-        let (written, used, other) = (written.display(), full.display(), literal.display());
-        self.warnings.push(format!(
-            "`{written}` is read as {used}, although {other} exists, too: write the full path"
-        ));
-        full
-    }
-
     /// The full path of a file or directory that is created if it is missing.
     ///
     /// # Errors
@@ -154,7 +138,7 @@ impl PathResolver {
                 .filter(|(name, value)| FILE_OPTIONS.contains(name) || is_file_alias(name, value));
             match file.and_then(|(name, path)| Some((name, decoded(path)?))) {
                 Some((name, path)) => {
-                    resolved += &format!("{name}={}", encoded(&self.file(Path::new(&path))));
+                    resolved += &format!("{name}={}", encoded(&self.full(Path::new(&path))));
                 }
                 None => resolved += pair,
             }
@@ -209,7 +193,7 @@ pub(crate) fn with_full_paths(url: &StoreUrl) -> Result<StoreUrl, BadUrl> {
         replace(&mut url.path, full);
     }
     for (_, path) in url.options.iter_mut().filter(|(name, _)| FILE_OPTIONS.contains(&&***name)) {
-        let full = resolver.file(Path::new(path));
+        let full = resolver.full(Path::new(path));
         replace(path, full);
     }
     resolver.log_warnings();
@@ -287,7 +271,7 @@ mod tests {
             assert_eq!(found, Ok(root.path().join(full)), "{written}");
         }
         assert_eq!(resolver.full(root.path()), root.path());
-        assert_eq!(resolver.file(Path::new("")), Path::new(""));
+        assert_eq!(resolver.full(Path::new("")), Path::new(""));
         assert!(resolver.into_warnings().is_empty());
     }
 
@@ -298,11 +282,9 @@ mod tests {
             let (mut resolver, written) = (resolver(root.path()), Path::new(written));
             let literal = create(root.path().join("work").join(written));
             assert_eq!(resolver.data(written, Path::exists).as_ref(), Ok(&literal));
-            assert_eq!(resolver.file(written), literal);
             let meant = create(root.path().join(meant));
-            assert_eq!(resolver.file(written), meant);
             let refused = resolver.data(written, Path::exists).unwrap_err().to_string();
-            assert_eq!(resolver.warnings.len(), 3);
+            assert_eq!(resolver.warnings.len(), 1);
             for said in resolver.warnings.iter().chain([&refused]) {
                 let has = |path: &Path| said.contains(path.to_str().unwrap());
                 assert!(has(&literal) && has(&meant), "{said}");

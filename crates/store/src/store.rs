@@ -47,9 +47,8 @@ pub trait Store: Send + Sync + 'static {
         MULTIPLEXED_CALLS_MAX
     }
 
-    /// Tells the driver that programs before format version 9 no longer use the database. It may change to a layout that they
-    /// refuse. Contents, revisions and cursors stay, and the store also works after an error. It can delay all writes, so only an
-    /// operator's request calls it.
+    /// Changes tables of an older layout to the present one. Contents, revisions and cursors stay, and the store also works after
+    /// an error. It can delay all writes, so only an operator's request calls it.
     async fn upgrade_layout(&self) -> Result<(), StoreError> {
         Ok(())
     }

@@ -124,7 +124,7 @@ pub(crate) fn is_unmet(url: &StoreUrl, name: &str, value: &str) -> bool {
 
 /// Whether it is certain that a file does not exist.
 pub(crate) fn is_missing(file: &str) -> bool {
-    matches!(PathResolver::of_process().file(Path::new(file)).try_exists(), Ok(false))
+    matches!(PathResolver::of_process().full(Path::new(file)).try_exists(), Ok(false))
 }
 
 /// Whether an option that the drivers lack would make its own client check something. In doubt, it would.

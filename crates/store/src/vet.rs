@@ -76,16 +76,6 @@ pub fn promises_under_faults() -> impl Iterator<Item = (Fault, &'static str)> {
     TRIALS.iter().map(|trial| (trial.fault, trial.name))
 }
 
-/// The former name of [`ProgressEvent`].
-#[doc(hidden)]
-#[deprecated(note = "use `ProgressEvent`")]
-pub type News<'a> = ProgressEvent<'a>;
-
-/// The former name of [`OpenStore`].
-#[doc(hidden)]
-#[deprecated(note = "use `OpenStore`")]
-pub type Opening = OpenStore;
-
 /// Opens a store.
 pub type OpenStore =
     Arc<dyn Fn(StoreUrl) -> BoxFuture<'static, Result<Arc<dyn Store>, OpenError>> + Send + Sync>;

@@ -12,6 +12,9 @@ use crate::{Database, Running, Server, ServerError, free_port, missing, needed, 
 
 /// Debian packages.
 pub const PACKAGES: &[&str] = &["postgresql"];
+/// Gives Tenure's empty tables the layout that its first release made.
+pub const TABLES_TO_VERSION_1: &str = "UPDATE tenure.meta SET value = '1' WHERE name = 'version'; \
+    ALTER TABLE tenure.change RENAME written_at TO at; ALTER TABLE tenure.change ALTER at SET DEFAULT now()";
 /// A single server, for the table of all databases.
 pub(crate) const DATABASE: Database = Database {
     name: "postgres",

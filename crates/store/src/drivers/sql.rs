@@ -37,7 +37,7 @@ pub(super) use low_marks::LowMarks;
 pub(super) use messages::{MessageRows, Messages, subscribe_to_rows};
 pub(super) use options::SqlOptions;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
-pub(super) use parameters::{hex, int};
+pub(super) use parameters::int;
 pub(super) use partitions::prefix_end;
 pub(super) use pool::{Connect, ConnectError, Pool, QueryError};
 pub(super) use schema::{VERSION, check_version, new_id, unfit, warn_beside_row_locks};

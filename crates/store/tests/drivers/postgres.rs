@@ -392,7 +392,8 @@ async fn a_subscriber_is_not_stopped() {
     server.run(&source, "SELECT pg_drop_replication_slot('app')");
 
     for database in [&source, &copy] {
-        drop(open(&server, server.port, database, "?tables=1").await);
+        drop(open(&server, server.port, database, "").await);
+        server.run(database, tenure_test_databases::postgres::TABLES_TO_VERSION_1);
     }
     server.run(&source, "SELECT pg_create_logical_replication_slot('app', 'pgoutput')");
     let address = format!("postgres://{}@127.0.0.1:{}/{source}", server.login(), server.port);

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use sqlx::{Connection, Executor, MySqlConnection, PgConnection};
 use tenure_store::{Expected, Found, KeyWrite, Page, Store, Written};
+use tenure_test_databases::postgres::TABLES_TO_VERSION_1;
 
 use crate::mariadb::SERVER as MARIADB;
 use crate::operations::{all, create, current_cursor, in_time, key, read, text, value, wait_until};
@@ -16,6 +17,12 @@ fn address<D: Database>(server: &D, login: &str, database: &str) -> String {
 
 async fn postgres_session(database: &str) -> PgConnection {
     PgConnection::connect(&address(&*POSTGRES, &POSTGRES.login(), database)).await.unwrap()
+}
+
+async fn database_of_version_1() -> String {
+    let database = new_database_with_tables(&*POSTGRES).await;
+    POSTGRES.run(&database, TABLES_TO_VERSION_1);
+    database
 }
 
 fn count(server: &impl Database, database: &str, rows: &str) -> u64 {
@@ -83,17 +90,19 @@ async fn a_mariadb_batch_skips_a_locked_row() {
 }
 
 #[tokio::test]
-async fn a_batch_loses_to_an_earlier_program_that_creates_the_key_meanwhile() {
+async fn a_batch_loses_to_a_program_that_creates_the_key_meanwhile() {
     let database = POSTGRES.new_database();
-    let store = open(&*POSTGRES, POSTGRES.port, &database, "?timeout=60&tables=1").await;
+    let store = open(&*POSTGRES, POSTGRES.port, &database, "?timeout=60").await;
     let writes = [next_write(&*store, "locks/a").await, next_write(&*store, "locks/b").await];
-    let mut earlier = postgres_session(&database).await;
-    earlier.execute("BEGIN; SELECT tenure.write_if('locks/a', 15, 'first', 0)").await.unwrap();
+    let mut other = postgres_session(&database).await;
+    let create = "BEGIN; UPDATE tenure.feed SET n = 1 WHERE p = 15; \
+                  INSERT INTO tenure.kv VALUES ('locks/a', 1, 'first')";
+    other.execute(create).await.unwrap();
     let commit = async {
         let waiting =
             "pg_stat_activity WHERE datname = current_database() AND wait_event_type = 'Lock'";
         wait_until(async || count(&*POSTGRES, &database, waiting) > 0).await;
-        earlier.execute("COMMIT").await.unwrap();
+        other.execute("COMMIT").await.unwrap();
     };
     let results = tokio::join!(store.write_batch(&writes), commit).0.unwrap();
     assert!(matches!(results[..], [Some(Written::Conflict), Some(Written::At(_))]), "{results:?}");
@@ -160,8 +169,8 @@ async fn short_programs_trim() {
 
 #[tokio::test]
 async fn values_are_stored_once_and_survive_trimming() {
-    let database = POSTGRES.new_database();
-    let store = open(&*POSTGRES, POSTGRES.port, &database, "?tables=1").await;
+    let database = database_of_version_1().await;
+    let store = open(&*POSTGRES, POSTGRES.port, &database, "").await;
     // All keys are in the partition of `locks/a`. Its reference is the byte 255.
     let rows = [
         ("locks/!", vec![255]),
@@ -196,28 +205,21 @@ async fn values_are_stored_once_and_survive_trimming() {
 }
 
 #[tokio::test]
-async fn earlier_programs_neither_write_nor_trim_upgraded_tables() {
-    let database = POSTGRES.new_database();
-    let store = open(&*POSTGRES, POSTGRES.port, &database, "?tables=1").await;
-    let works = |n: u8| {
-        [
-            format!("SELECT tenure.write_if('k{n}', 0, 'v', 0)"),
-            format!(
-                "INSERT INTO tenure.change (p, n, key, prev, value) VALUES (1, {n}, 'k', 0, 'v')"
-            ),
-            "SELECT n, at FROM tenure.change".into(),
-        ]
-        .map(|statement| POSTGRES.sql(&database, &statement).is_ok())
+async fn upgraded_tables_have_the_columns_of_new_ones() {
+    let columns = |database: &str| {
+        let select = "SELECT table_name, column_name, column_default, is_nullable \
+                      FROM information_schema.columns WHERE table_schema = 'tenure' ORDER BY 1, 2";
+        POSTGRES.run(database, select)
     };
-    assert_eq!(works(1), [true; 3]);
-    store.upgrade_layout().await.unwrap();
-    assert_eq!(works(2), [false; 3]);
+    let (old, new) = (database_of_version_1().await, new_database_with_tables(&*POSTGRES).await);
+    assert_ne!(columns(&old), columns(&new));
+    open(&*POSTGRES, POSTGRES.port, &old, "").await.upgrade_layout().await.unwrap();
+    assert_eq!(columns(&old), columns(&new));
 }
 
 #[tokio::test]
 async fn a_user_who_does_not_own_the_tables_keeps_their_version() {
-    let database = POSTGRES.new_database();
-    drop(open(&*POSTGRES, POSTGRES.port, &database, "?tables=1").await);
+    let database = database_of_version_1().await;
     let grant = "CREATE ROLE guest LOGIN PASSWORD 'p'; GRANT USAGE ON SCHEMA tenure TO guest; \
                  GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA tenure TO guest";
     POSTGRES.run(&database, grant);

@@ -4,7 +4,7 @@ use sqlx::mysql::MySqlConnection;
 use sqlx::{AssertSqlSafe, Executor, FromRow, query_scalar, raw_sql};
 
 use super::role::{if_primary, is_primary, role};
-use crate::drivers::sql::{KeyRead, Write, hex};
+use crate::drivers::sql::{KeyRead, Write};
 use crate::key::Key;
 
 /// Executes the writes of [`pack`] in one transaction. Returns a word for each: its revision, 0 after a conflict, or -1 if its row
@@ -82,7 +82,7 @@ pub(super) async fn get(
             "SELECT {place}, {}, f.n, k.rev, k.value FROM tenure_feed f \
              LEFT JOIN tenure_kv k ON k.`key` = x'{}' WHERE f.p = {partition}",
             role!(),
-            hex(key.as_str().as_bytes())
+            hex::encode(key.as_str())
         )
     };
     let selects: Vec<String> = keys.iter().enumerate().map(select).collect();

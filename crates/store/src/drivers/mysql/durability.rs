@@ -15,7 +15,7 @@ use sqlx::{AssertSqlSafe, Executor, Row as _, query, raw_sql};
 
 use super::role::{is_primary, role};
 use super::statements::error_number;
-use crate::drivers::sql::{Changes, KeyRead, hex};
+use crate::drivers::sql::{Changes, KeyRead};
 use crate::key::Key;
 
 /// It always changes its row, or there would be nothing to sync. The rows are in a table that every write needs anyway, in a
@@ -154,7 +154,7 @@ async fn are_unchanged(
     let ranges = ranges
         .iter()
         .map(|(partition, after, last)| format!("p = {partition} AND n > {after} AND n <= {last}"));
-    let keys = keys.iter().map(|key| format!("x'{}'", hex(key.as_str().as_bytes())));
+    let keys = keys.iter().map(|key| format!("x'{}'", hex::encode(key.as_str())));
     let count = format!(
         "SELECT COUNT(*) FROM tenure_change WHERE ({}) AND `key` NOT IN ({})",
         Vec::from_iter(ranges).join(" OR "),

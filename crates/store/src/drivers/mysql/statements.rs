@@ -10,7 +10,7 @@ use super::batches::read_union;
 use super::role::{if_primary, is_primary, role, role_of};
 use crate::drivers::sql::{
     CHANGES_AGE_MAX, CHANGES_READ_MAX, ChangeRange, Changes, KeyRead, Messages, QueryError, Range,
-    Row, Write, database_message, hex, int, prefix_end,
+    Row, Write, database_message, int, prefix_end,
 };
 use crate::error::StoreError;
 use crate::key::{Key, Topic};
@@ -107,7 +107,7 @@ pub(super) async fn md5_of(
     select: &'static str,
 ) -> Result<String, sqlx::Error> {
     let bytes: Vec<u8> = query_scalar(select).fetch_one(connection).await?;
-    Ok(hex(&Md5::digest(bytes)))
+    Ok(hex::encode(Md5::digest(bytes)))
 }
 
 /// Records which server wrote last.
@@ -249,7 +249,7 @@ pub(super) async fn changes(
     connection: &mut MySqlConnection,
     range: &ChangeRange<'_>,
 ) -> Result<Vec<Changes>, sqlx::Error> {
-    let (from, below) = (hex(range.prefix.as_str().as_bytes()), hex(&prefix_end(range.prefix)));
+    let (from, below) = (hex::encode(range.prefix.as_str()), hex::encode(prefix_end(range.prefix)));
     let (role, limit) = (role!(), range.limit);
     let partitions: Vec<String> = range.after.iter().map(|(it, _)| it.to_string()).collect();
     let counters = format!(

@@ -64,11 +64,10 @@ DO $$ BEGIN
   END IF;
 END $$";
 
-/// The URL option `tables`: the version of new tables. With 2, the operator takes care of subscribers.
+/// The URL option `tables`. With 2, the operator takes care of subscribers.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum TablesOption {
     Absent,
-    Version1,
     Version2,
 }
 
@@ -76,11 +75,11 @@ impl TablesOption {
     pub(super) fn of(url: &StoreUrl) -> Result<Self, BadUrl> {
         match url.option("tables") {
             None => Ok(Self::Absent),
-            Some("1") => Ok(Self::Version1),
             Some(REFERENCES_VERSION) => Ok(Self::Version2),
-            Some(_) => {
-                Err(BadUrl::Part { part: "the option `tables`", why: "must be 1 or 2".into() })
-            }
+            Some(_) => Err(BadUrl::Part {
+                part: "the option `tables`",
+                why: "can only be 2: remove it, and existing tables keep their version".into(),
+            }),
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use super::{CHANGES, MESSAGES, Postgres, query, statements};
 use crate::drivers::options::jittered;
-use crate::drivers::sql::{QueryError, Shared, hex};
+use crate::drivers::sql::{QueryError, Shared};
 use crate::error::StoreError;
 use crate::key::Topic;
 use crate::store::Event;
@@ -215,7 +215,7 @@ pub(super) fn split_message(topic: &Topic, message: &[u8]) -> Result<Vec<String>
     let assembled = [&topic_bytes.to_be_bytes(), topic.as_str().as_bytes(), message].concat();
     let pieces: Vec<&[u8]> = assembled.chunks(PIECE_BYTES / 2).collect();
     let piece = |(index, piece): (usize, &&[u8])| {
-        let digits = hex(piece);
+        let digits = hex::encode(piece);
         format!("{name}{:04x}{index:04x}{digits}", pieces.len())
     };
     Ok(pieces.iter().enumerate().map(piece).collect())
@@ -243,8 +243,7 @@ impl MessageAssembler {
         if self.name != name || self.pieces != index {
             return None;
         }
-        let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
-        self.bytes.extend(digits.as_bytes().chunks(2).map(byte).collect::<Option<Vec<u8>>>()?);
+        self.bytes.extend(hex::decode(digits).ok()?);
         self.pieces += 1;
         if self.pieces < all {
             return None;

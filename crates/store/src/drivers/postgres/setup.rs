@@ -13,9 +13,7 @@ use super::pooler::SHARED_SESSION;
 use super::settings::PgSettings;
 use super::standby::Confirmations;
 use super::{Postgres, statements};
-use crate::drivers::sql::{
-    self, Connect, ConnectError, LowMarks, Pool, SqlOptions, Tables, VERSION,
-};
+use crate::drivers::sql::{self, Connect, ConnectError, LowMarks, Pool, SqlOptions, Tables};
 use crate::error::OpenError;
 use crate::url::StoreUrl;
 
@@ -105,7 +103,7 @@ async fn prepare(
             url: url.to_string(),
             why: error.to_string(),
         })?;
-        create(connection, &id, tables).await.map_err(failed)?;
+        create(connection, &id).await.map_err(failed)?;
         let has_row_locks = query_scalar("SELECT to_regclass('tenure_engines') IS NOT NULL");
         if has_row_locks.fetch_one(&mut *connection).await.map_err(failed)? {
             sql::warn_beside_row_locks(url);
@@ -136,24 +134,17 @@ async fn version(connection: &mut PgConnection) -> Result<Option<String>, sqlx::
 /// Creates the tables in one transaction. An advisory lock serialises concurrent calls, and the second one finds the
 /// tables. It is taken before the transaction: PostgreSQL would otherwise still see the catalogue from before. The
 /// connection is closed after opening, which releases the lock in any case.
-async fn create(
-    connection: &mut PgConnection,
-    id: &str,
-    tables: TablesOption,
-) -> Result<(), sqlx::Error> {
+async fn create(connection: &mut PgConnection, id: &str) -> Result<(), sqlx::Error> {
     query("SELECT pg_advisory_lock($1)").bind(SETUP_LOCK).execute(&mut *connection).await?;
     let timeline = statements::timeline(connection).await?;
     let mut transaction = connection.begin().await?;
     if version(&mut transaction).await?.is_none() {
         transaction.execute(raw_sql(statements::CREATE)).await?;
         query("INSERT INTO tenure.meta VALUES ('version', $1), ('id', $2)")
-            .bind(VERSION)
+            .bind(REFERENCES_VERSION)
             .bind(id)
             .execute(&mut *transaction)
             .await?;
-        if tables != TablesOption::Version1 {
-            layout::upgrade(&mut transaction).await?;
-        }
         if let Some(timeline) = timeline {
             query("INSERT INTO tenure.meta VALUES ('timeline', $1)")
                 .bind(timeline)

@@ -20,46 +20,17 @@ const TRIM_BYTES_MAX: i64 = 8 << 20;
 /// More writes than a standby can lag behind in one partition.
 const COUNTER_JUMP: i64 = 1 << 28;
 
-/// The tables of version 1 and the write function. The schema may exist already, so that the user needs no permission to create
-/// one.
-///
-/// Only earlier programs call the function. It locks the key's row before the counter, as all writes do.
+/// The tables. The schema may exist already, so that the user needs no permission to create one.
 pub(super) const CREATE: &str = "
 DO $$ BEGIN
   IF to_regnamespace('tenure') IS NULL THEN CREATE SCHEMA tenure; END IF;
 END $$;
 CREATE TABLE tenure.meta (name text PRIMARY KEY, value text NOT NULL);
-CREATE TABLE tenure.feed (p int PRIMARY KEY, n bigint NOT NULL, low bigint NOT NULL) WITH (fillfactor = 10);
+CREATE TABLE tenure.feed (p int PRIMARY KEY, n bigint NOT NULL, low bigint NOT NULL) WITH (fillfactor = 40);
 CREATE TABLE tenure.kv (key bytea PRIMARY KEY, rev bigint NOT NULL, value bytea NOT NULL) WITH (fillfactor = 70);
 CREATE TABLE tenure.change (p int, n bigint, key bytea NOT NULL, prev bigint NOT NULL, value bytea,
-  at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (p, n));
+  written_at timestamptz NOT NULL, PRIMARY KEY (p, n));
 INSERT INTO tenure.feed SELECT p, 0, 0 FROM generate_series(0, 15) p;
-CREATE FUNCTION tenure.write_if(k bytea, part int, v bytea, expected bigint) RETURNS bigint LANGUAGE plpgsql AS $$
-DECLARE drawn bigint;
-BEGIN
-  IF current_setting('synchronous_commit') IN ('off', 'local', 'remote_write') THEN
-    PERFORM set_config('synchronous_commit', 'on', true);
-  END IF;
-  IF expected > 0 THEN
-    PERFORM FROM tenure.kv WHERE key = k AND rev = expected FOR UPDATE;
-    IF NOT FOUND THEN RETURN 0; END IF;
-  ELSIF EXISTS (SELECT FROM tenure.kv WHERE key = k) THEN
-    RETURN 0;
-  END IF;
-  UPDATE tenure.feed SET n = n + 1 WHERE p = part RETURNING n INTO STRICT drawn;
-  IF expected > 0 AND v IS NULL THEN
-    DELETE FROM tenure.kv WHERE key = k;
-  ELSIF expected > 0 THEN
-    UPDATE tenure.kv SET rev = drawn, value = v WHERE key = k;
-  ELSIF v IS NULL THEN
-    IF EXISTS (SELECT FROM tenure.kv WHERE key = k) THEN RETURN 0; END IF;
-  ELSE
-    INSERT INTO tenure.kv VALUES (k, drawn, v) ON CONFLICT DO NOTHING;
-    IF NOT FOUND THEN RETURN 0; END IF;
-  END IF;
-  INSERT INTO tenure.change (p, n, key, prev, value) VALUES (part, drawn, k, expected, v);
-  RETURN drawn;
-END $$;
 ";
 
 /// The server's timeline, which changes when a standby takes over. `None` if a managed service hides it: its servers

@@ -7,7 +7,7 @@ use sqlx::postgres::PgConnection;
 use sqlx::{AssertSqlSafe, Executor, Row as _, query_scalar, raw_sql};
 
 use super::layout::{reference, value_or_reference};
-use crate::drivers::sql::{Write, hex, int};
+use crate::drivers::sql::{Write, int};
 
 /// SQL: writes of different keys, given as arrays. Returns for each its revision, 0 after a conflict, or NULL if it was skipped.
 ///
@@ -114,7 +114,7 @@ async fn delete_absent(
     write: Write<'_>,
 ) -> Result<Option<i64>, sqlx::Error> {
     let partition = write.partition;
-    let key = format!("decode('{}', 'hex')", hex(write.key.as_str().as_bytes()));
+    let key = format!("decode('{}', 'hex')", hex::encode(write.key.as_str()));
     let statements = format!(
         "SELECT FROM tenure.feed WHERE p = {partition} FOR UPDATE; \
          WITH drawn AS (UPDATE tenure.feed SET n = n + 1 \

@@ -50,10 +50,7 @@ impl SqlValue {
             SqlValue::Number(value) => Some(value.to_string()),
             SqlValue::Real(value) => Some(value.to_string()),
             SqlValue::Text(value) => Some(value.clone()),
-            SqlValue::Bytes(value) => {
-                let digits = value.iter().map(|byte| format!("{byte:02x}"));
-                Some(format!("\\x{}", digits.collect::<String>()))
-            }
+            SqlValue::Bytes(value) => Some(format!("\\x{}", hex::encode(value))),
         }
     }
 }
