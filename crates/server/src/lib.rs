@@ -10,8 +10,7 @@
 //! # The way of a request
 //!
 //! 1. `listen` accepts a connection, if its `ConnectionTracker` has room for it.
-//! 2. `listen/http1.rs` reads short HTTP/1.1 requests, which are nearly all. At the first other request hyper takes the
-//!    connection over, and after a handshake `listen/websocket.rs`. All three pass each request to the `Responder`.
+//! 2. hyper reads the requests, or after a handshake `listen/websocket.rs`. Both pass each request to the `Responder`.
 //! 3. `routes.rs` finds the handler. It gets an [`Identity`] from `keys`, reads the body strictly (`body`), and calls the
 //!    service. `doubledutch` and the dashboard have routes of their own.
 //! 4. The response is JSON, text, or a `stream` of events. The `Responder` counts it in `metrics`.

@@ -4,7 +4,6 @@ mod access_log;
 mod admission;
 mod connection_tracker;
 mod cors;
-mod http1;
 mod limits;
 mod malformed_requests;
 mod monitored_stream;
@@ -16,7 +15,6 @@ mod shared_socket;
 mod stall;
 mod startup_responder;
 mod unread_body;
-mod unread_stream;
 mod websocket;
 
 use std::fs::Permissions;
@@ -54,7 +52,6 @@ use shared_socket::{IncomingStream, SharedSocket};
 pub(crate) use stall::StallDetector;
 use stall::{Presence, STALL_MIN};
 pub(crate) use startup_responder::respond_while_starting;
-use unread_stream::UnreadStream;
 
 /// Length of the queue of connections that are not accepted yet; the kernel may have a lower limit. After a restart,
 /// a thousand clients may connect at once. With the usual 128, most of them would retry after a second, and some
@@ -402,28 +399,13 @@ async fn serve_http(
 ) {
     let responder =
         Responder::new(context.app.clone(), context.router.clone(), peer, presence, permit);
-    let state = responder.state();
-    let unread = {
-        let mut serving = pin!(http1::serve(stream, &responder));
-        tokio::select! {
-            biased;
-            unread = serving.as_mut() => unread,
-            () = state.close_requested() => match state.may_finish() {
-                true => timeout(CLOSE_TIMEOUT, serving).await.unwrap_or(None),
-                false => None,
-            },
-        }
-    };
-    if let Some(stream) = unread {
-        // Boxed, so that most connections do not carry the memory of hyper.
-        Box::pin(serve_with_hyper(stream, responder.clone())).await;
-    }
+    serve_with_hyper(stream, responder.clone()).await;
     if let Some(upgrade) = responder.take_upgrade() {
         websocket::serve(upgrade, &responder).await;
     }
 }
 
-async fn serve_with_hyper(stream: UnreadStream, responder: Responder) {
+async fn serve_with_hyper(stream: ByteStream, responder: Responder) {
     let state = responder.state().clone();
     let stream = TokioIo::new(MonitoredStream::new(stream, state.clone()));
     let builder = http_builder();

@@ -300,11 +300,6 @@ impl ConnectionState {
         InProgress(self.clone())
     }
 
-    /// Records that the start of a request's head has been received and will be read again.
-    pub(super) fn request_unread(&self) {
-        self.between_requests.store(true, Relaxed);
-    }
-
     /// Lets the connection finish its responses and then close, so that its client connects again, perhaps to another
     /// server. There is no time limit: a client of DoubleDutch's routes would lose its place in the queue.
     pub(super) fn retire(&self) {

@@ -3,7 +3,6 @@
 mod certificates;
 mod child;
 mod connections;
-mod differential;
 mod drain;
 mod hostile;
 mod keys;

@@ -1,4 +1,4 @@
-//! The three ways into the server. Each gets a run of all tests of the routes, in a process of its own.
+//! The two ways into the server. Each gets a run of all tests of the routes, in a process of its own.
 
 use std::convert::Infallible;
 
@@ -20,7 +20,7 @@ use tower::Service as _;
 
 use super::Api;
 
-/// Selects `own`, `hyper` or `websocket`.
+/// Selects `http` or `websocket`.
 const TRANSPORT: &str = "TENURE_TEST_TRANSPORT";
 const JSON: &str = "application/json";
 /// These leave a response unread, which the buffers of a socket would hide.
@@ -28,13 +28,8 @@ const WITHOUT_BUFFERS: [&str; 3] =
     ["only_one_backup_runs", "a_slow_reader_is_disconnected", "a_slow_listener_is_told"];
 
 #[test]
-fn routes_work_over_the_own_loop() {
-    run_all("own", &[]);
-}
-
-#[test]
-fn routes_work_over_hyper() {
-    run_all("hyper", &[]);
+fn routes_work_over_http() {
+    run_all("http", &[]);
 }
 
 #[test]
@@ -70,9 +65,6 @@ impl Api {
             return over_websocket(socket, message).await;
         }
         head.headers.entry(header::HOST).or_insert(HeaderValue::from_static("test"));
-        if transport == "hyper" {
-            head.headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
-        }
         let handshake = hyper::client::conn::http1::handshake(TokioIo::new(connect().await));
         let (mut sender, connection) = handshake.await.unwrap();
         tokio::spawn(connection);
