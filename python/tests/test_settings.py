@@ -86,10 +86,13 @@ def set_homes(monkeypatch: pytest.MonkeyPatch, variable: str | None, in_database
         monkeypatch.setenv("HOME", variable)
 
 
-def test_login_is_found_without_home(file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("variable", [None, ""])
+def test_login_is_found_without_home(
+    file: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, variable: str | None
+) -> None:
     file.write_text('url = "http://file:1"\napi_key_file = "~/api-key"')
     (tmp_path / "api-key").write_text("a-secret")
-    set_homes(monkeypatch, None, str(tmp_path))
+    set_homes(monkeypatch, variable, str(tmp_path))
     assert (found().url, found().api_key) == ("http://file:1", "a-secret")
 
 

@@ -29,9 +29,9 @@ class UnclearPathError(ValueError):
 
 
 def home() -> str | None:
-    """The home directory, if there is one. `expanduser` would make the root directory of an empty `HOME`."""
-    directory = os.path.expanduser("~")
-    return directory if os.path.isabs(directory) and os.environ.get("HOME") != "" else None
+    """The home directory, if there is one. An empty `HOME` counts as unset, as it does for the command."""
+    directory = os.path.expanduser("~") if os.environ.get("HOME") != "" else next(iter(account_homes({})), "")
+    return directory if os.path.isabs(directory) else None
 
 
 def account_homes(environment: Mapping[str, str]) -> list[str]:
