@@ -39,6 +39,13 @@ final class ServerVersionTest extends Fixture {
     }
 
     @Test
+    void wrongPathInTheUrlIsNoSignOfAge() {
+        Tenure misdirected = own(builder(proxy.url + "/wrong").build());
+        var error = assertThrows(RejectedException.class, () -> misdirected.acquire("a", LIMIT));
+        assertEquals("not_found", error.code());
+    }
+
+    @Test
     void planWithoutAHoldIsRejected() {
         removeField("hold");
         assertJobIsTooOld(INTERVAL);
