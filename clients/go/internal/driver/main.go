@@ -210,7 +210,7 @@ func reply(success, id string, err error) {
 		log.Print(err)
 		fmt.Println("error", id, "unavailable", strings.ReplaceAll(err.Error(), "\n", " "))
 	case errors.As(err, &rejection):
-		fmt.Println("error", id, rejection.Code)
+		fmt.Println("error", id, rejection.Code, rejection.Detail)
 	default:
 		log.Print(err)
 		fmt.Println("error", id, "failed")
