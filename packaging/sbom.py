@@ -37,7 +37,7 @@ def of_workspace(directory: Path) -> list[Component]:
 def of_python(project: Path) -> list[Component]:
     """What the package declares."""
     requirements = tomllib.loads((project / "pyproject.toml").read_text())["project"]["dependencies"]
-    return [{"type": "library", "name": requirement} for requirement in requirements]
+    return [{"type": "library", "name": requirement.split()[0]} for requirement in requirements]
 
 
 def of_npm(project: Path) -> list[Component]:
