@@ -166,7 +166,7 @@ impl Server {
         let seconds =
             |time: SystemTime| time.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs_f64();
         let offset = seconds(date) - seconds(SystemTime::now());
-        self.process.set_clock(offset.round() as i64).unwrap();
+        self.process.set_clock(offset.ceil() as i64).unwrap();
     }
 
     /// Waits for the exit of the server and returns its status.
