@@ -22,9 +22,13 @@ impl Machine {
     }
 
     fn log_in(&self, user: &str) {
+        self.log_in_to(user, TEAM_URL);
+    }
+
+    fn log_in_to(&self, user: &str, url: &str) {
         let directory = self.0.path().join(user).join(".config/tenure");
         fs::create_dir_all(&directory).unwrap();
-        fs::write(directory.join("client.toml"), format!("url = \"{TEAM_URL}\"")).unwrap();
+        fs::write(directory.join("client.toml"), format!("url = \"{url}\"")).unwrap();
     }
 
     /// Without `HOME`, as in a unit of systemd.
@@ -63,6 +67,15 @@ fn hidden_login_prevents_the_use_of_the_local_server() {
         let reason = format!("{user} has logged in to {TEAM_URL}");
         assert!(done.code == 64 && done.stderr.contains(&reason), "{}", done.stderr);
         assert_eq!(tenure(&["env", "--url=http://127.0.0.1:7420"]).code, 0);
+    }
+}
+
+#[test]
+fn hidden_login_to_the_local_server_is_no_obstacle() {
+    let machine = Machine::new();
+    for (url, status) in [("HTTP://localhost:7420/", 0), ("http://localhost:7420?prefix=a/", 64)] {
+        machine.log_in_to("ann", url);
+        assert_eq!(run(machine.tenure(&["env"]).env("SUDO_USER", "ann")).code, status, "{url}");
     }
 }
 

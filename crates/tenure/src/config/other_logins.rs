@@ -17,7 +17,7 @@ pub(super) fn reject_fallback(files: &[PathBuf]) -> Result<(), ConfigError> {
     let caller = std::env::var("SUDO_USER").ok().and_then(|name| User::from_name(&name).ok()?);
     for user in User::from_uid(geteuid()).ok().flatten().into_iter().chain(caller) {
         let file = user.dir.join(".config/tenure/client.toml");
-        if let Some(url) = url_in(&file).filter(|url| url.trim_end_matches('/') != DEFAULT_URL) {
+        if let Some(url) = url_in(&file).filter(|url| !is_default(url)) {
             let why = format!(
                 "{} has logged in to {}, but this process does not use that login, because of sudo or its HOME: log \
                  in for this process, or choose the server with TENURE_URL or --url ({DEFAULT_URL} for this machine)",
@@ -28,6 +28,12 @@ pub(super) fn reject_fallback(files: &[PathBuf]) -> Result<(), ConfigError> {
         }
     }
     Ok(())
+}
+
+/// With a prefix, a name would mean another lock.
+fn is_default(url: &str) -> bool {
+    let url = url.trim().trim_end_matches('/').to_ascii_lowercase();
+    url.replace("//localhost:", "//127.0.0.1:") == DEFAULT_URL
 }
 
 /// A file that this process cannot read is no proof of a login.
