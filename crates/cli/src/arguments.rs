@@ -263,7 +263,7 @@ mod tests {
     fn printed_durations_can_be_read() {
         for millis in [0, 350, 12_400, 130_000, 11_100_000, 77_700_000, 187_200_000] {
             let span = Duration::from_millis(millis);
-            assert_eq!(duration(&crate::output::format_duration(span)), Ok(span));
+            assert_eq!(duration(&tenure_api::brief(span)), Ok(span));
         }
     }
 

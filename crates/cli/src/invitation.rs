@@ -2,6 +2,7 @@
 //!
 //! It is JSON in Base64 between two marks. No shell or chat gives these characters a meaning, so the reader can drop all others.
 
+use std::fs::File;
 use std::io::{BufRead, Read};
 use std::mem::take;
 use std::path::Path;
@@ -13,6 +14,7 @@ use tenure_store::redaction::shown_path;
 
 use crate::connection::Connection;
 use crate::failure::Failure;
+use crate::text_input;
 
 /// Enough for all certificate authorities of a system.
 const BYTES_MAX: u64 = 8 << 20;
@@ -48,7 +50,7 @@ impl Invitation {
             .collect()
     }
 
-    /// The form that version 0.2 reads, too. Readers drop all whitespace.
+    /// The form for `--json`. Readers drop all whitespace.
     pub(crate) fn json(&self) -> String {
         serde_json::json!(self).to_string().replace(' ', "\\u0020")
     }
@@ -88,7 +90,7 @@ impl Invitation {
 fn read_certificates(path: &Path) -> Result<String, Failure> {
     let shown = shown_path(path);
     let shown = shown.display();
-    let text = std::fs::read_to_string(path).map_err(|error| {
+    let text = File::open(path).and_then(text_input::read).map_err(|error| {
         Failure::usage(format!("cannot read {shown}: {error} (check --ca or TENURE_CA)"))
     })?;
     if text.contains("PRIVATE KEY") {
@@ -96,5 +98,5 @@ fn read_certificates(path: &Path) -> Result<String, Failure> {
             "{shown} contains a private key: give --ca a file with only the certificate"
         )));
     }
-    Ok(text.trim_start_matches('\u{feff}').to_owned())
+    Ok(text)
 }

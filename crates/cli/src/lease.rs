@@ -111,10 +111,7 @@ fn tokens() -> Option<BTreeMap<String, u64>> {
 }
 
 fn read_from_stdin() -> Result<String, Failure> {
-    let mut text = String::new();
-    let read = std::io::stdin().lock().take(LEASE_BYTES_MAX).read_to_string(&mut text);
-    read.map_err(|error| {
+    crate::text_input::read(std::io::stdin().lock().take(LEASE_BYTES_MAX)).map_err(|error| {
         Failure::usage(format!("cannot read the lease from standard input: {error}"))
-    })?;
-    Ok(text)
+    })
 }

@@ -70,35 +70,19 @@ fn parse_at(text: &str, now: SystemTime, zone: &TimeZone) -> Option<SystemTime> 
         let date = if time > now.time() { now.date().yesterday().ok()? } else { now.date() };
         return from_zone(date.to_datetime(time), zone);
     }
-    let with_t = text.replacen(' ', "T", 1);
+    let with_t = text.replacen(' ', "T", 1).replace('\u{2212}', "-");
     let (date, rest) = with_t.split_once('T').unwrap_or((&with_t, "00:00"));
-    let (time, offset) =
-        rest.split_at(rest.find(['+', '-', '\u{2212}', 'Z', 'z']).unwrap_or(rest.len()));
+    let (time, offset) = rest.split_at(rest.find(['+', '-', 'Z', 'z']).unwrap_or(rest.len()));
     let local = Date::strptime("%Y -%m -%d ", date).ok()?.to_datetime(parse_time(time)?);
     match offset {
         "" => from_zone(local, zone),
-        _ => from_zone(local, &TimeZone::fixed(parse_offset(offset)?)),
+        _ => format!("{local}{offset}").parse::<Timestamp>().ok().map(Into::into),
     }
 }
 
 /// `3:12`, `03:12:05` or `03:12:05.250`.
 fn parse_time(text: &str) -> Option<Time> {
     ["%H :%M ", "%H :%M :%S%.f "].iter().find_map(|form| Time::strptime(form, text).ok())
-}
-
-/// `Z`, `+01`, `+0100` or `+01:00`.
-fn parse_offset(text: &str) -> Option<Offset> {
-    if text.eq_ignore_ascii_case("Z") {
-        return Some(Offset::UTC);
-    }
-    let (hours, rest) = text.strip_prefix(['+', '-', '\u{2212}'])?.split_at_checked(2)?;
-    let minutes = match rest.trim_start_matches([':', ' ']) {
-        "" => "00",
-        minutes => minutes,
-    };
-    let time: Time = format!("{hours}:{minutes}").parse().ok().filter(|_| minutes.len() == 2)?;
-    let offset = Offset::try_from(time.duration_since(Time::MIN)).ok()?;
-    Some(if text.starts_with('+') { offset } else { -offset })
 }
 
 /// What the clocks of a zone show at a time.
@@ -150,6 +134,7 @@ mod tests {
             ("2026-12-24T03:12+02:00", "2026-12-24T01:12:00Z"),
             ("2026-12-24T03:12Z", "2026-12-24T03:12:00Z"),
             ("2026-12-24 03:12:05 -0100", "2026-12-24T04:12:05Z"),
+            ("2026-12-24 3:12 \u{2212}01:00", "2026-12-24T04:12:00Z"),
             ("2026-12-24", "2026-12-23T23:00:00Z"),
             ("2026-12-24T03:12:00Z", "2026-12-24T03:12:00Z"),
             ("3:12", "2026-12-26T02:12:00Z"),

@@ -36,6 +36,7 @@ mod server_health;
 mod service_key;
 mod shared_id;
 mod supervised_command;
+mod text_input;
 mod watchdog;
 
 // The allocator of glibc took a sixth of the server's CPU time, and that of musl is slower still. The feature `no_thp`

@@ -8,11 +8,11 @@ pub(crate) mod status_line;
 pub(crate) mod terminal;
 
 use std::io::{self, IsTerminal, Write};
-use std::time::Duration;
 
 use rustix::termios::tcgetwinsize;
 use serde::Serialize;
 use tenure_core::Prefix;
+use unicode_width::UnicodeWidthStr;
 
 use crate::failure::Failure;
 
@@ -56,25 +56,26 @@ impl Cell {
         Cell { text: clean(text.as_ref()), style }
     }
 
-    /// The cell with at most `chars` characters.
-    fn truncate(&self, chars: usize) -> Self {
-        let mut text = self.text.clone();
-        if text.chars().count() > chars {
-            text = text.chars().take(chars.saturating_sub(1)).collect();
-            text.push('…');
-        }
-        Cell { text, style: self.style }
+    /// The cell in at most `width` columns of a terminal.
+    fn truncate(&self, width: usize) -> Self {
+        self.shorten(width, 0)
     }
 
     /// Like [`Self::truncate`], but keeps the end, too, in which names often differ.
-    fn shorten_middle(&self, chars: usize) -> Self {
-        let length = self.text.chars().count();
-        if length <= chars {
+    fn shorten_middle(&self, width: usize) -> Self {
+        self.shorten(width, width / 2)
+    }
+
+    fn shorten(&self, width: usize, end_width: usize) -> Self {
+        let text = &self.text;
+        if text.width() <= width {
             return self.clone();
         }
-        let mut cell = self.truncate(chars - chars / 2);
-        cell.text.extend(self.text.chars().skip(length - chars / 2));
-        cell
+        let cuts = Vec::from_iter(text.char_indices().map(|(at, _)| at).chain([text.len()]));
+        let start_width = width.saturating_sub(end_width + 1);
+        let start = cuts[cuts.partition_point(|at| text[..*at].width() <= start_width) - 1];
+        let end = cuts[cuts.partition_point(|at| text[*at..].width() > end_width)];
+        Cell { text: format!("{}…{}", &text[..start], &text[end..]), style: self.style }
     }
 }
 
@@ -87,7 +88,7 @@ impl<T: AsRef<str>> From<T> for Cell {
 /// Width of a terminal that does not report its own.
 const DEFAULT_WIDTH: usize = 80;
 /// A column is not narrowed further: its text would be useless.
-const FLEXIBLE_CHARS_MIN: usize = 12;
+const FLEXIBLE_WIDTH_MIN: usize = 12;
 
 /// A line of a list: cells by the name of their column.
 pub(crate) type Row = Vec<(&'static str, Cell)>;
@@ -154,7 +155,7 @@ impl Output {
 
     /// Like [`Self::cells`], but shortens the widest until the line fits a terminal.
     pub(crate) fn fitted_cells(&self, cells: &[Cell]) -> Result<(), Failure> {
-        let widths = cells.iter().map(|cell| cell.text.chars().count()).collect();
+        let widths = cells.iter().map(|cell| cell.text.width()).collect();
         let widths = shrink_widths(widths, cells.len(), self.width.unwrap_or(usize::MAX));
         self.cells(&Vec::from_iter(cells.iter().zip(widths).map(|(cell, to)| cell.truncate(to))))
     }
@@ -184,7 +185,7 @@ impl Output {
         if rows.is_empty() {
             return Ok(());
         }
-        let mut widths = widths(heading, rows);
+        let mut widths = self.widths(heading, rows);
         if let Some(room) = self.width {
             widths = shrink_widths(widths, flexible, room);
             // Names are shortened only if that was not enough.
@@ -197,9 +198,12 @@ impl Output {
             // The last column is not padded, so that lines have no trailing spaces.
             let shown: Vec<_> = padded
                 .map(|(at, (cell, width))| {
-                    let is_flexible = at + flexible >= widths.len();
-                    let shorten = if is_flexible { Cell::truncate } else { Cell::shorten_middle };
-                    self.paint(&shorten(cell, *width), if at == last { 0 } else { *width })
+                    let cell = match self.width {
+                        None => cell.clone(),
+                        Some(_) if at + flexible >= widths.len() => cell.truncate(*width),
+                        Some(_) => cell.shorten_middle(*width),
+                    };
+                    self.paint(&cell, if at == last { 0 } else { *width })
                 })
                 .collect();
             self.line(shown.join("  ").trim_end())?;
@@ -207,8 +211,22 @@ impl Output {
         Ok(())
     }
 
+    fn widths(&self, heading: &[&str], rows: &[Vec<Cell>]) -> Vec<usize> {
+        let width = |at: usize, name: &str| {
+            let cells = rows.iter().filter_map(|row| row.get(at));
+            let widest = cells.map(|cell| self.width_of(&cell.text)).max().unwrap_or(0);
+            widest.max(self.width_of(name))
+        };
+        heading.iter().enumerate().map(|(at, name)| width(at, name)).collect()
+    }
+
+    /// Columns on a terminal. In a pipe it counts characters, because programs may cut lines at a position.
+    fn width_of(&self, text: &str) -> usize {
+        if self.width.is_some() { text.width() } else { text.chars().count() }
+    }
+
     fn paint(&self, cell: &Cell, width: usize) -> String {
-        let padding = " ".repeat(width.saturating_sub(cell.text.chars().count()));
+        let padding = " ".repeat(width.saturating_sub(self.width_of(&cell.text)));
         if !self.colour || cell.style == Style::Plain || cell.text.is_empty() {
             return format!("{}{padding}", cell.text);
         }
@@ -237,21 +255,12 @@ fn shrink_widths(mut widths: Vec<usize>, flexible: usize, room: usize) -> Vec<us
     let fixed = widths.len().saturating_sub(flexible);
     while excess > 0 {
         match widths[fixed..].iter_mut().max() {
-            Some(widest) if *widest > FLEXIBLE_CHARS_MIN => *widest -= 1,
+            Some(widest) if *widest > FLEXIBLE_WIDTH_MIN => *widest -= 1,
             _ => break,
         }
         excess -= 1;
     }
     widths
-}
-
-fn widths(heading: &[&str], rows: &[Vec<Cell>]) -> Vec<usize> {
-    let width = |at: usize, name: &str| {
-        let cells = rows.iter().filter_map(|row| row.get(at));
-        let widest = cells.map(|cell| cell.text.chars().count()).max().unwrap_or(0);
-        widest.max(name.chars().count())
-    };
-    heading.iter().enumerate().map(|(at, name)| width(at, name)).collect()
 }
 
 /// Prints a message on standard error, after the name of the program.
@@ -314,22 +323,6 @@ fn is_terminal_control(c: char) -> bool {
         || matches!(c, '\u{61C}' | '\u{200E}' | '\u{200F}' | '\u{2028}'..='\u{202E}' | '\u{2066}'..='\u{2069}')
 }
 
-/// A duration in at most two units: `350ms`, `12.4s`, `2m10s`, `3h05m`, `2d4h`.
-pub(crate) fn format_duration(span: Duration) -> String {
-    let seconds = span.as_secs();
-    match seconds {
-        0 if span.is_zero() => "0s".to_owned(),
-        0 => format!("{}ms", span.as_millis().max(1)),
-        1..60 => {
-            let tenths = span.subsec_millis() / 100;
-            if tenths == 0 { format!("{seconds}s") } else { format!("{seconds}.{tenths}s") }
-        }
-        60..3_600 => format!("{}m{:02}s", seconds / 60, seconds % 60),
-        3_600..86_400 => format!("{}h{:02}m", seconds / 3_600, seconds % 3_600 / 60),
-        _ => format!("{}d{}h", seconds / 86_400, seconds % 86_400 / 3_600),
-    }
-}
-
 /// `1st`, `2nd`, `3rd`, `4th`.
 pub(crate) fn ordinal(number: usize) -> String {
     let ending = match (number % 10, number % 100) {
@@ -374,17 +367,6 @@ mod tests {
     }
 
     #[test]
-    fn durations_have_two_units_at_most() {
-        let formatted = |millis| format_duration(Duration::from_millis(millis));
-        assert_eq!(formatted(0), "0s");
-        assert_eq!(formatted(350), "350ms");
-        assert_eq!(formatted(12_400), "12.4s");
-        assert_eq!(formatted(130_000), "2m10s");
-        assert_eq!(formatted(3 * 3_600_000 + 5 * 60_000), "3h05m");
-        assert_eq!(formatted(52 * 3_600_000), "2d4h");
-    }
-
-    #[test]
     fn ordinals_have_their_suffixes() {
         let formatted: Vec<_> =
             [1, 2, 3, 4, 11, 12, 13, 21, 112].into_iter().map(ordinal).collect();
@@ -407,7 +389,7 @@ mod tests {
         assert_eq!(shrink_widths(vec![10, 40, 100], 2, 80), [10, 33, 33]);
         assert_eq!(
             shrink_widths(vec![70, 5, 100], 1, 80),
-            [70, 5, FLEXIBLE_CHARS_MIN],
+            [70, 5, FLEXIBLE_WIDTH_MIN],
             "names stay whole"
         );
         assert_eq!(shrink_widths(vec![10, 20], 1, 80), [10, 20]);
@@ -415,8 +397,17 @@ mod tests {
     }
 
     #[test]
-    fn columns_are_as_wide_as_their_widest_cell() {
-        let rows = vec![vec![Cell::from("größe"), "1".into()], vec!["a".into(), "2".into()]];
-        assert_eq!(widths(&["N", "TOKEN"], &rows), [5, 5]);
+    fn wide_characters_take_two_columns_only_on_a_terminal() {
+        let rows = vec![vec![Cell::from("größe"), "数据库".into()], vec!["a".into(), "2".into()]];
+        let widths =
+            |width| Output { width, ..Output::new(false, false, false) }.widths(&["N", "T"], &rows);
+        assert_eq!([widths(None), widths(Some(80))], [[5, 3], [5, 6]]);
+    }
+
+    #[test]
+    fn shortened_cells_fit_their_columns() {
+        let cell = Cell::from("数据库迁移任务");
+        assert_eq!([cell.truncate(6).text, cell.shorten_middle(9).text], ["数据…", "数据…任务"]);
+        assert_eq!(Cell::from("abcdefghij").shorten_middle(6).text, "ab…hij");
     }
 }

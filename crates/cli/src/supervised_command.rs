@@ -25,6 +25,7 @@ use rustix::process::{Pid, Signal};
 use tenure::{
     Grant, GrantError, Loss, LossReason, Recall, ReleaseError, RunOutcome, State, Tenure,
 };
+use tenure_api::brief;
 use tenure_core::Note;
 use tokio::time::{MissedTickBehavior, timeout};
 
@@ -337,7 +338,7 @@ impl Supervisor<'_> {
             return;
         };
         if !std::mem::replace(&mut self.in_jeopardy, true) && self.task.kill && !self.out.quiet {
-            let left = output::format_duration(for_sure.saturating_sub(self.task.grace));
+            let left = brief(for_sure.saturating_sub(self.task.grace));
             output::print_message(&format!(
                 "{}: the lock cannot be renewed; the command will be stopped in {left} unless a renewal succeeds",
                 self.name

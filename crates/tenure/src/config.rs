@@ -28,6 +28,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use encoding_rs::UTF_8;
 use serde::Deserialize;
 #[cfg(feature = "log")]
 use tenure_log::has_log;
@@ -48,7 +49,7 @@ const KEY_FILE_SETTINGS: &str =
     "TENURE_API_KEY_FILE, --api-key-file, or api_key_file in client.toml";
 /// Largest configuration or key file.
 const FILE_BYTES_MAX: u64 = 64 * 1024;
-/// Editors and shells of Windows write this before text.
+/// Editors and shells of Windows write this before text, and `$(cat FILE)` passes it on.
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// An API key. `Debug` hides it.
@@ -218,19 +219,17 @@ impl Surroundings {
     }
 }
 
-/// The places of `client.toml`, in the order of their priority. `home_of_account` counts without `HOME`, as in a unit of systemd.
+/// The places of `client.toml`, in the order of their priority.
 fn client_files(
     variable: impl Fn(&str) -> Option<OsString>,
-    home_of_account: Option<PathBuf>,
+    home: Option<PathBuf>,
     is_windows: bool,
 ) -> Vec<PathBuf> {
     let path = |name| variable(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-    let on_windows = |name| path(name).filter(|_| is_windows);
-    let home = path("HOME").or_else(|| on_windows("USERPROFILE"));
-    let home = home.or(home_of_account.filter(|home| home.is_absolute()));
+    let home = home.filter(|home| home.is_absolute());
     let config_home = path("XDG_CONFIG_HOME").filter(|path| path.is_absolute());
     let config_home = config_home.or(home.map(|home| home.join(".config")));
-    let directories = [config_home, on_windows("APPDATA"), Some("/etc".into())];
+    let directories = [config_home, path("APPDATA").filter(|_| is_windows), Some("/etc".into())];
     directories.into_iter().flatten().map(|path| path.join("tenure").join("client.toml")).collect()
 }
 
@@ -464,10 +463,7 @@ pub(crate) fn header_fault(headers: &BTreeMap<String, String>) -> Option<&'stati
 
 /// The full path of a file that a flag, a variable or an argument names.
 fn full_path(written: &Path) -> PathBuf {
-    let mut resolver = PathResolver::of_process();
-    let path = resolver.file(written);
-    resolver.log_warnings();
-    path
+    PathResolver::of_process().full(written)
 }
 
 /// The URL of a configuration file with full paths.
@@ -578,11 +574,10 @@ fn read(path: &Path) -> Result<String, ConfigError> {
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(wrong(path, "is too large to be a configuration or key"));
     }
-    let text = String::from_utf8(bytes).map_err(|error| match error.as_bytes() {
-        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => wrong(path, "is in UTF-16: save it as UTF-8"),
-        _ => wrong(path, "is not in UTF-8: save it as UTF-8"),
-    })?;
-    Ok(text.strip_prefix(BYTE_ORDER_MARK).map(str::to_owned).unwrap_or(text))
+    match UTF_8.decode(&bytes) {
+        (text, _, false) => Ok(text.into_owned()),
+        _ => Err(wrong(path, "is not in UTF-8: save it as UTF-8")),
+    }
 }
 
 #[cfg(test)]

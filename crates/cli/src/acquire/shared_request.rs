@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use tenure::{Error, Tenure};
-use tenure_api::{Grant, Mode as ModeName};
+use tenure_api::{Grant, Mode as ModeName, brief};
 use tenure_core::{LockName, Permits, RequestId, Weight};
 
 use crate::arguments::Mode;
 use crate::failure::Failure;
-use crate::output::{self, Output, format_duration, messages};
+use crate::output::{self, Output, messages};
 use crate::shared_id;
 
 /// How often a waiting command looks for the grant of another one with its ID.
@@ -115,7 +115,7 @@ impl SharedRequest<'_> {
         let mut holders = view.holders.into_iter().map(|it| it.holder);
         let holder = holders.find(|holder| Some(holder.token) == grant.token)?;
         let by = messages::holder_name(holder.note.as_ref(), &holder.owner);
-        Some(format!(", {} ago by {by}", format_duration(holder.held_for.get())))
+        Some(format!(", {} ago by {by}", brief(holder.held_for.get())))
     }
 }
 

@@ -46,7 +46,7 @@ pub(crate) fn run(arguments: &LoginArgs, global: &Global) -> Result<(), Failure>
     let directory = path.parent().expect("it is in a directory");
     fs::create_dir_all(directory).map_err(|error| cannot_write(directory, &error))?;
     // The connection reports an unreadable or invalid file, before it is replaced.
-    let old = fs::read_to_string(&path).unwrap_or_default();
+    let old = fs::File::open(&path).and_then(crate::text_input::read).unwrap_or_default();
     let (new, key_file) = settings(&old, &invitation);
     let settings =
         PendingFile::create(&path, arguments.overwrite || new == old)?.with_text(&new)?;
@@ -134,7 +134,7 @@ fn invitation_failure(error: ConnectError, ca_file: Option<&Path>) -> Failure {
 
 /// The new text of `client.toml`, and the name of the key's file.
 fn settings(text: &str, invitation: &Invitation) -> (String, String) {
-    let mut table: toml::Table = text.trim_start_matches('\u{feff}').parse().unwrap_or_default();
+    let mut table: toml::Table = text.parse().unwrap_or_default();
     let old = |name| table.get(name).and_then(toml::Value::as_str);
     let key_file = if old("url").is_some_and(|url| !config::are_servers_among(&invitation.url, url))
     {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
+use tenure_api::brief;
 use tenure_core::LockName;
 
 use super::acquire;
@@ -10,7 +11,7 @@ use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::lease::{LeaseArgument, raw_calls};
-use crate::output::{Cell, Style, format_duration, messages};
+use crate::output::{Cell, Style, messages};
 use crate::shared_id::{self, IdArguments};
 
 const NOT_FOUND: &str = "no lock is held with this request ID (it has ended or was never granted, or tenure acquire had another API key)";
@@ -73,7 +74,7 @@ pub(crate) fn run(arguments: RenewArgs, global: &Global) -> Result<(), Failure> 
         }
         out.cells(&[
             "held for another".into(),
-            Cell::new(format_duration(renewed.valid_for.get()), Style::Strong),
+            Cell::new(brief(renewed.valid_for.get()), Style::Strong),
         ])
     })
 }

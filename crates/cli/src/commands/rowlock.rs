@@ -7,14 +7,13 @@ use std::io::IsTerminal;
 
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use tenure_api::brief;
 use tenure_rowlock::{Database, EngineId, EngineView, Error, Recovered, RowState};
 
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::output::{
-    Cell, Columns, Output, Row, Style, clean, count, format_duration, print_message, shell_word,
-};
+use crate::output::{Cell, Columns, Output, Row, Style, clean, count, print_message, shell_word};
 
 /// The ids of rows and engines may be UUIDs, which leave room for little else on a terminal.
 const LOCKED_ROWS: Columns<'_> = Columns {
@@ -247,7 +246,7 @@ fn shown(row: &HeldRow<'_>) -> Row {
         ("ROW", Cell::new(row.id, Style::Strong)),
         ("ENGINE", row.engine.into()),
         ("STATE", Cell::new(row.state, if is_live { Style::Good } else { Style::Alert })),
-        ("HELD AT MOST", held.map_or("-".to_owned(), format_duration).into()),
+        ("HELD AT MOST", held.map_or("-".to_owned(), brief).into()),
         ("NOTE", row.note.into()),
     ]
 }
@@ -276,9 +275,9 @@ async fn engines(database: &Database, out: &Output) -> Result<(), Failure> {
         vec![
             ("ENGINE", Cell::new(engine.id.as_str(), Style::Strong)),
             ("STATE", Cell::new(state(engine), style)),
-            ("AGE", format_duration(engine.age).into()),
-            ("SILENT FOR", format_duration(engine.silent_for).into()),
-            ("TTL", format_duration(engine.ttl).into()),
+            ("AGE", brief(engine.age).into()),
+            ("SILENT FOR", brief(engine.silent_for).into()),
+            ("TTL", brief(engine.ttl).into()),
             ("NOTE", engine.note.as_str().into()),
         ]
     };
@@ -293,7 +292,7 @@ async fn recover(database: &Database, args: Recover, out: &Output) -> Result<(),
             let engines = count(engines, "engine");
             print_message(&format!(
                 "waiting {} for heartbeats of {engines}, to see whether any has died",
-                format_duration(takes)
+                brief(takes)
             ));
         }
     };

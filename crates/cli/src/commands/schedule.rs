@@ -7,7 +7,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::Args;
-use tenure_api::{Timestamp, today};
+use tenure_api::{Timestamp, brief, today};
 use tenure_core::{LockName, WallTime, limits};
 use tenure_service::Calendar;
 
@@ -155,7 +155,7 @@ fn check_interval(every: Duration, zone: Option<&str>) -> Result<(), Failure> {
         return Err(Failure::usage("an interval has no time zone: leave --time-zone out"));
     }
     if !(INTERVAL_MIN..=limits::TTL_MAX).contains(&every) {
-        let longest = output::format_duration(limits::TTL_MAX);
+        let longest = brief(limits::TTL_MAX);
         return Err(Failure::usage(format!("the interval must be from 1s to {longest}")));
     }
     Ok(())
@@ -178,7 +178,7 @@ fn check_run(command: &[OsString], options: &JobOptions) -> Result<(), Failure> 
         .hung_after
         .is_some_and(|span| span < Duration::from_millis(1) || span > limits::TTL_MAX)
     {
-        let longest = output::format_duration(limits::TTL_MAX);
+        let longest = brief(limits::TTL_MAX);
         return Err(Failure::usage(format!("--hung-after must be from 1ms to {longest}")));
     }
     Ok(())

@@ -17,9 +17,6 @@ use crate::failure::{Exit, Failure};
 use crate::grant_variables;
 use crate::output::{Cell, Columns, Output, Style, clean, clean_json, count, json_line, terminal};
 
-/// Editors and shells of Windows write this before a text.
-const BYTE_ORDER_MARK: char = '\u{feff}';
-
 /// Read and write tables of JSON rows
 #[derive(Subcommand, Debug)]
 #[command(
@@ -233,27 +230,24 @@ async fn delete(tenure: &Tenure, of: &DropTable, out: &Output) -> Result<(), Fai
 
 /// The value from the command line or standard input. It is checked here, because a database would accept invalid JSON.
 pub(super) fn json(given: &str) -> Result<Json, Failure> {
-    let text = if given == "-" { standard_input()? } else { given.to_owned() };
-    let text = text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&text);
-    RawValue::from_string(text.to_owned()).map_err(|why| Failure::usage(not_json(text, why)))
+    let text = if given == "-" {
+        read_value(std::io::stdin().lock())?
+    } else {
+        read_value(given.as_bytes())?
+    };
+    RawValue::from_string(text.clone()).map_err(|why| Failure::usage(not_json(&text, why)))
 }
 
-fn standard_input() -> Result<String, Failure> {
-    let most = limits::VALUE_BYTES_MAX + BYTE_ORDER_MARK.len_utf8();
-    let mut bytes = Vec::new();
-    let read = std::io::stdin().lock().take(most as u64 + 1).read_to_end(&mut bytes);
+fn read_value(input: impl Read) -> Result<String, Failure> {
+    const BYTES_MAX: usize = limits::VALUE_BYTES_MAX;
+    // More than the largest value has in UTF-16, with its byte order mark.
+    let mut input = input.take(2 * BYTES_MAX as u64 + 3);
+    let text = crate::text_input::read(&mut input);
     let cannot = |why: &str| Failure::usage(format!("cannot read the value: {why}"));
-    read.map_err(|why| cannot(&why.to_string()))?;
-    if bytes.len() > most {
-        return Err(cannot(&format!(
-            "it must not have more than {} bytes",
-            limits::VALUE_BYTES_MAX
-        )));
+    if input.limit() == 0 || text.as_ref().is_ok_and(|text| text.len() > BYTES_MAX) {
+        return Err(cannot(&format!("it must not have more than {BYTES_MAX} bytes")));
     }
-    String::from_utf8(bytes).map_err(|error| match error.as_bytes() {
-        [0xFF, 0xFE, ..] | [0xFE, 0xFF, ..] => cannot("it is in UTF-16: save it as UTF-8"),
-        _ => cannot("it is not in UTF-8: save it as UTF-8"),
-    })
+    text.map_err(|why| cannot(&why.to_string()))
 }
 
 /// The mistake, and a hint only where it fits.
@@ -305,7 +299,7 @@ fn written(done: Result<Revision, WriteError>, row: &RowArg, out: &Output) -> Re
         }
     };
     match (out.json, out.quiet) {
-        (true, _) => out.json(&RowWritten { revision }),
+        (true, _) => out.json(&RowWritten::builder().revision(revision).build()),
         (false, true) => Ok(()),
         (false, false) if out.is_interactive() => out.line(&format!("revision {revision}")),
         (false, false) => out.line(&revision.to_string()),

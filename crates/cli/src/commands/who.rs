@@ -1,13 +1,13 @@
 //! `tenure who`: the holders of a lock.
 
 use clap::Args;
-use tenure_api::{LockHolder, LockView};
+use tenure_api::{LockHolder, LockView, brief};
 use tenure_core::LockName;
 
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::output::{self, Cell, Columns, Output, Row, Style, format_duration, messages};
+use crate::output::{self, Cell, Columns, Output, Row, Style, messages};
 
 /// Show the holders of a lock (with -q: exit 0 held, 1 free)
 #[derive(Args, Debug)]
@@ -68,10 +68,8 @@ pub(super) fn list_holders(view: &LockView, columns: &[&str], out: &Output) -> R
 
 fn row(held: &LockHolder) -> Row {
     let holder = &held.holder;
-    let within = held
-        .recall
-        .as_ref()
-        .map(|recall| format!("within {}", format_duration(recall.within.get())));
+    let within =
+        held.recall.as_ref().map(|recall| format!("within {}", brief(recall.within.get())));
     let recalled = within.as_ref().map(|within| format!("release requested {within}"));
     vec![
         (
@@ -84,8 +82,8 @@ fn row(held: &LockHolder) -> Row {
                 .into(),
         ),
         ("TOKEN", holder.token.to_string().into()),
-        ("HELD", format_duration(holder.held_for.get()).into()),
-        ("EXPIRES", format_duration(holder.expires_in.get()).into()),
+        ("HELD", brief(holder.held_for.get()).into()),
+        ("EXPIRES", brief(holder.expires_in.get()).into()),
         ("SESSION", holder.session.map_or("-".to_owned(), |id| id.to_string()).into()),
         ("KEY", held.key.as_str().into()),
         ("RECALLED", Cell::new(within.unwrap_or_default(), Style::Alert)),

@@ -356,6 +356,27 @@ fn json_may_have_a_byte_order_mark_and_its_mistakes_get_the_right_hint() {
 }
 
 #[test]
+fn files_of_a_client_may_be_in_utf_16() {
+    let server = Server::start_with_certificate("127.0.0.1");
+    let script = r#"set -e
+        save() { iconv -t UTF-16 > "$1"; }
+        mkdir tenure
+        save key < "$TENURE_API_KEY_FILE"
+        save ca < server.crt
+        printf 'api_key_file = "../key"\nca = "../ca"\nconnect_timeout = 77' | save tenure/client.toml
+        unset TENURE_API_KEY_FILE TENURE_CA
+        export XDG_CONFIG_HOME=$PWD
+        echo '"text"' | iconv -t UTF-16 | tenure table put t a - --create
+        tenure login --overwrite
+        tenure table get t a
+        cat tenure/client.toml"#;
+    let done = run(server.program("sh").args(["-c", script]));
+    assert_eq!(done.code, 0, "{}", done.stderr);
+    assert_has(&done.stdout, "\"text\"");
+    assert_has(&done.stdout, "connect_timeout = 77");
+}
+
+#[test]
 fn errors_about_files_name_the_path() {
     let (server, home) = (Server::start(), Home::new());
     let http = ["guard", "http", "--listen", "127.0.0.1:0", "--upstream", &server.url];

@@ -148,7 +148,7 @@ fn the_default_note_contains_the_process_id() {
 }
 
 #[test]
-fn a_byte_order_mark_is_ignored() {
+fn a_byte_order_mark_gives_the_encoding() {
     let home = Home::new();
     let path = home.file("key", "\u{feff}secret\r\n");
     assert_eq!(read_key_file(&path).unwrap().secret(), "secret");
@@ -156,8 +156,10 @@ fn a_byte_order_mark_is_ignored() {
     let found = discover(Settings::default(), &home.around(&[])).unwrap();
     assert_eq!(found.url.as_deref(), Some("https://a"));
     std::fs::write(&path, b"\xFF\xFEs\0e\0").unwrap();
+    assert_eq!(read_key_file(&path).unwrap().secret(), "se");
+    std::fs::write(&path, b"gr\xFCn").unwrap();
     let refused = read_key_file(&path).unwrap_err().to_string();
-    assert!(refused.contains("UTF-16"), "{refused}");
+    assert!(refused.contains("save it as UTF-8"), "{refused}");
 }
 
 #[test]
@@ -176,11 +178,11 @@ fn the_proxy_and_headers_are_found_in_the_same_places() {
 
 #[test]
 fn the_file_is_also_found_where_windows_keeps_settings() {
-    let variable = |name: &str| ["USERPROFILE", "APPDATA"].contains(&name).then(|| name.into());
-    let on_windows = ["USERPROFILE/.config", "APPDATA", "/etc"];
+    let variable = |name: &str| (name == "APPDATA").then(|| name.into());
+    let on_windows = ["APPDATA", "/etc"];
     let on_windows = on_windows.map(|path| Path::new(path).join("tenure/client.toml"));
     assert_eq!(client_files(variable, None, true), on_windows);
-    assert_eq!(client_files(variable, None, false), on_windows[2..]);
+    assert_eq!(client_files(variable, None, false), on_windows[1..]);
 }
 
 #[test]

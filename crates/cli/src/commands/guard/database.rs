@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use tenure_api::brief;
 use tenure_guard::NotInstalled;
 use tokio::time::timeout;
 
 use super::block_on;
 use crate::arguments::Global;
 use crate::failure::{Exit, Failure};
-use crate::output::format_duration;
 
 /// Time limit for the connection and the response, unless `--connect-timeout` is given.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -21,7 +21,7 @@ pub(super) fn with_timeout<T>(
     let within = global.connect_timeout.unwrap_or(ANSWER_TIMEOUT);
     let why = format!(
         "no response from the database within {} (check --url, or raise --connect-timeout; the command is safe to repeat)",
-        format_duration(within)
+        brief(within)
     );
     let silent = |_| Failure::new(Exit::Unavailable, &why);
     block_on(async { timeout(within, request).await.map_err(silent)? })

@@ -3,11 +3,11 @@
 use std::iter::{once, repeat_n};
 use std::time::SystemTime;
 
-use tenure_api::{JobOutcome, JobRun, JobStateName, JobView, Seconds, Timestamp};
+use tenure_api::{JobOutcome, JobRun, JobStateName, JobView, Seconds, Timestamp, brief};
 
 use crate::failure::Failure;
 use crate::local_time;
-use crate::output::{self, Cell, Output, Style, format_duration};
+use crate::output::{self, Cell, Output, Style};
 
 /// Marks in the strip of past runs.
 const STRIP_LENGTH: usize = 10;
@@ -120,7 +120,7 @@ fn run_rows(run: &JobRun) -> impl Iterator<Item = Vec<Cell>> {
         local_time::format(run.started_at.into()).into(),
         run.token.to_string().into(),
         run.kind.as_str().into(),
-        format_duration(run.duration.get()).into(),
+        brief(run.duration.get()).into(),
         or_dash(run.host.as_ref()).into(),
         Cell::new(
             format!("{}{status}{detail}", run.outcome),
@@ -154,14 +154,14 @@ fn strip(job: &JobView) -> String {
 fn schedule(every: Option<Seconds>, expression: &Option<String>, zone: &Option<String>) -> String {
     match expression {
         Some(expression) => format!("{expression} ({})", zone.as_deref().unwrap_or("UTC")),
-        None => format!("every {}", format_duration(every.unwrap_or_default().get())),
+        None => format!("every {}", brief(every.unwrap_or_default().get())),
     }
 }
 
 fn from_now(at: Timestamp) -> String {
     match SystemTime::from(at).elapsed() {
-        Ok(past) => format!("{} ago", format_duration(past)),
-        Err(future) => format!("in {}", format_duration(future.duration())),
+        Ok(past) => format!("{} ago", brief(past)),
+        Err(future) => format!("in {}", brief(future.duration())),
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime};
 
 use jiff::tz::TimeZone;
 use tenure::{Grant, RunOutcome};
-use tenure_api::{JobDue, RunKindName, Timestamp};
+use tenure_api::{JobDue, RunKindName, Timestamp, brief};
 use tenure_core::{LockName, WallTime};
 use tenure_service::Calendar;
 
@@ -59,7 +59,7 @@ impl<'a> Journal<'a> {
         let next = Vec::from_iter(due.next.iter().map(|time| self.format((*time).into())));
         let schedule = match &*self.times.borrow() {
             Times::Calendar(_) => format!("'{expression}' in time zone {}", due.time_zone),
-            Times::Interval(every) => format!("every {}", output::format_duration(*every)),
+            Times::Interval(every) => format!("every {}", brief(*every)),
         };
         self.inform(&format!("{}: {schedule}", self.name));
         self.inform(&format!("{}: next {}", self.name, next.join(", ")));
@@ -94,7 +94,7 @@ impl<'a> Journal<'a> {
             Times::Interval(_) => None,
         };
         let next = next.map(|time| format!("; next {}", self.format(Timestamp(time).into())));
-        let took = output::format_duration(took);
+        let took = brief(took);
         self.warn(&format!("{}: {ended} after {took}{}", self.name, next.unwrap_or_default()));
     }
 

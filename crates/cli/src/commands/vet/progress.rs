@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use tenure_api::brief;
 use tenure_store::vet::{Finding, Options, ProgressEvent, Verdict};
 
 use crate::output::status_line::{self, StatusLine};
-use crate::output::{Output, format_duration, is_stderr_terminal, print_message};
+use crate::output::{Output, is_stderr_terminal, print_message};
 
 /// How many checks are done, and how the progress is shown.
 pub(super) struct Progress {
@@ -51,7 +52,7 @@ impl Progress {
                 format!("writing only under {prefix}; usually one minute, at most {minutes}")
             }
             ProgressEvent::Restart { within } => {
-                format!("restart the database now (waiting at most {})", format_duration(*within))
+                format!("restart the database now (waiting at most {})", brief(*within))
             }
             ProgressEvent::Removing => "removing the test data".to_owned(),
         };

@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use serde::Serialize;
+use tenure_api::brief;
 use tenure_store::vet::{Finding, Latency, Report, Verdict};
 use tenure_store::{Capabilities, Reads, Survives};
 
 use crate::failure::Failure;
-use crate::output::{Cell, Output, Style, format_duration};
+use crate::output::{Cell, Output, Style};
 
 /// Label of a headline. The warnings of some drivers begin with it, too.
 const EFFICIENCY_ONLY: &str = "efficiency only: ";
@@ -148,7 +149,7 @@ pub(super) fn show(report: &Report, out: &Output) -> Result<(), Failure> {
         let left = format!("rows may be left under {} ({why}): delete them", report.prefix);
         out.cells(&[Cell::new(left, Style::Alert)])?;
     }
-    out.cells(&[Cell::new(format!("took {}", format_duration(report.took)), Style::Faint)])
+    out.cells(&[Cell::new(format!("took {}", brief(report.took)), Style::Faint)])
 }
 
 /// The worst finding, or that all checks passed.

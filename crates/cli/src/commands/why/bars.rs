@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tenure_api::{EndedName, HistoryView, LockView, RunOutcome};
+use tenure_api::{EndedName, HistoryView, LockView, RunOutcome, brief};
 
 use crate::failure::Failure;
-use crate::output::{Cell, Columns, Output, Row, Style, format_duration, messages};
+use crate::output::{Cell, Columns, Output, Row, Style, messages};
 
 /// Characters of the time axis.
 const WIDTH: usize = 40;
@@ -32,7 +32,7 @@ pub(super) fn show(view: &LockView, out: &Output) -> Result<(), Failure> {
         let style = if bar.is_incident { Style::Alert } else { Style::Plain };
         vec![("TIME", Cell::new(bar.draw(range), style)), ("CLIENT", bar.client.as_str().into())]
     };
-    let axis = format!("{:<rest$}now", format!("{} ago", format_duration(range)), rest = WIDTH - 3);
+    let axis = format!("{:<rest$}now", format!("{} ago", brief(range)), rest = WIDTH - 3);
     let axis = vec![
         ("TIME", Cell::new(axis, Style::Faint)),
         ("CLIENT", Cell::new("· waits, █ holds, x ends badly", Style::Faint)),

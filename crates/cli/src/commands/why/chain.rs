@@ -1,10 +1,10 @@
 //! Shows the wait chain of a lock.
 
-use tenure_api::{ChainStep, ChainWaiter, LinkName, StepState, WaitChain};
+use tenure_api::{ChainStep, ChainWaiter, LinkName, StepState, WaitChain, brief};
 use tenure_core::PoolRequest;
 
 use crate::failure::Failure;
-use crate::output::{Cell, Output, Style, format_duration, messages};
+use crate::output::{Cell, Output, Style, messages};
 
 /// Prints a line for each step, indented by its depth. Nothing if no holder waits.
 pub(super) fn show(chain: &WaitChain, out: &Output) -> Result<(), Failure> {
@@ -69,7 +69,7 @@ fn line(step: &ChainStep, closes_deadlock: bool) -> Vec<Cell> {
     line.push(Cell::new(step.lock.as_str(), Style::Strong));
     line.extend(step.holder.as_ref().map(|held| {
         let name = messages::holder_name(held.holder.note.as_ref(), &held.holder.owner);
-        format!("held by {name} for {}", format_duration(held.holder.held_for.get())).into()
+        format!("held by {name} for {}", brief(held.holder.held_for.get())).into()
     }));
     line.extend(step.more_holders.map(|more| format!("and {more} more").into()));
     line.extend(match step.state {

@@ -2,14 +2,12 @@
 
 use std::path::PathBuf;
 
+use encoding_rs::UTF_8;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, ClientBuilder, Identity, Proxy};
 use tenure_store::redaction::{shown_file, shown_path};
 
 use crate::config::{ApiKey, ConfigError, FoundSettings, Way, header_fault};
-
-/// The first bytes of text files from Windows.
-const BYTE_ORDER_MARK: &[u8] = b"\xEF\xBB\xBF";
 
 /// The settings of the files, for messages.
 const CA: &str = "TENURE_CA, --ca, or ca in client.toml";
@@ -30,7 +28,7 @@ pub(crate) struct Credentials {
 #[derive(Clone, PartialEq, Eq)]
 struct File {
     path: PathBuf,
-    text: Vec<u8>,
+    text: String,
     setting: &'static str,
 }
 
@@ -45,7 +43,7 @@ impl File {
     }
 
     fn certificates(&self) -> Result<Vec<Certificate>, String> {
-        match Certificate::from_pem_bundle(&self.text) {
+        match Certificate::from_pem_bundle(self.text.as_bytes()) {
             Ok(none) if none.is_empty() => Err(self.fault("has no certificate in PEM format")),
             read => read.map_err(|error| self.unusable(&error)),
         }
@@ -153,7 +151,7 @@ pub(crate) fn route(way: &Way) -> Result<(Option<Proxy>, HeaderMap), ConfigError
 }
 
 fn identity(certificate: &File, key: &File) -> Result<Identity, String> {
-    let text = String::from_utf8_lossy(&key.text);
+    let text = &key.text;
     if text.contains("ENCRYPTED") {
         let path = key.path.display();
         return Err(key.fault(&format!(
@@ -167,15 +165,16 @@ fn identity(certificate: &File, key: &File) -> Result<Identity, String> {
     if !text.contains("BEGIN CERTIFICATE") {
         certificate.certificates()?;
     }
-    let both = [&certificate.text, b"\n".as_slice(), &key.text].concat();
-    Identity::from_pem(&both).map_err(|error| key.unusable(&error))
+    let both = format!("{}\n{text}", certificate.text);
+    Identity::from_pem(both.as_bytes()).map_err(|error| key.unusable(&error))
 }
 
 fn read(path: PathBuf, setting: &'static str) -> Result<File, String> {
     let shown = if setting == KEY { shown_file } else { shown_path };
     let unreadable =
         |error| format!("cannot read {}: {error} (check {setting})", shown(&path).display());
-    let text = std::fs::read(&path).map_err(unreadable)?;
-    let text = text.strip_prefix(BYTE_ORDER_MARK).map(<[u8]>::to_vec).unwrap_or(text);
+    let bytes = std::fs::read(&path).map_err(unreadable)?;
+    // The comments around the blocks may have any encoding.
+    let text = UTF_8.decode(&bytes).0.into_owned();
     Ok(File { path, text, setting })
 }
