@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tenure::config::default_note;
 use tenure::{AcquireError, Error, Grant, Held, SessionEnd, Tenure, Wanted};
 use tenure_api::{
-    AcquireRequest, Grant as ApiGrant, Mode as ModeName, Seconds, Wanted as WantedOfMany,
+    AcquireRequest, Grant as ApiGrant, Mode as ModeName, Seconds, Wanted as WantedOfMany, brief,
 };
 use tenure_core::{LockName, Note, Permits, RequestId, Weight};
 
@@ -212,20 +212,24 @@ fn body(names: &[LockName], ttl: Duration, options: &AcquireOptions) -> AcquireR
     let Mode { shared, permits, weight, .. } = options.mode;
     let mode = shared.then_some(ModeName::Shared);
     let (permits, weight) = (permits.map(Permits::get), weight.map(Weight::get));
-    let mut body = AcquireRequest {
-        ttl: Some(Seconds(ttl)),
-        lock_delay: options.lock_delay.map(Seconds),
-        note: Some(options.note.clone()),
-        under: grant_variables::outer_lease(),
-        request_id: options.request_id.clone(),
-        ..AcquireRequest::default()
-    };
+    let mut body = AcquireRequest::default();
+    body.ttl = Some(Seconds(ttl));
+    body.lock_delay = options.lock_delay.map(Seconds);
+    body.note = Some(options.note.clone());
+    body.under = grant_variables::outer_lease();
+    body.request_id = options.request_id.clone();
     if let [one] = names
         && !options.mode.any
     {
-        return AcquireRequest { name: Some(one.clone()), mode, permits, weight, ..body };
+        (body.name, body.mode, body.permits, body.weight) =
+            (Some(one.clone()), mode, permits, weight);
+        return body;
     }
-    let wanted = |name: &LockName| WantedOfMany { name: name.clone(), mode, permits, weight };
+    let wanted = |name: &LockName| {
+        let mut wanted = WantedOfMany::new(name.clone());
+        (wanted.mode, wanted.permits, wanted.weight) = (mode, permits, weight);
+        wanted
+    };
     body.locks = Some(names.iter().map(wanted).collect());
     body
 }
@@ -314,7 +318,7 @@ fn not_acquired(names: &[LockName], error: AcquireError, options: &AcquireOption
     let missing = describe_missing(names, options.mode);
     match error {
         AcquireError::TimedOut(held) => {
-            let waited = output::format_duration(held.waited);
+            let waited = brief(held.waited);
             let first = held.blocked_by.first().unwrap_or(&names[0]);
             let why = describe_holders(&held, options.mode);
             Failure::new(conflict, format!("{missing} in {waited}: {why} ({})", advice(first)))

@@ -4,7 +4,7 @@ use std::io;
 use std::process::ExitCode;
 
 use rustix::process::Signal;
-use tenure::{ConnectError, Error, GrantError, PublishError, Refusal};
+use tenure::{ConnectError, Error, GrantError, PublishError, Refusal, SERVER_TOO_OLD};
 use tenure_api::Code;
 
 use crate::{connect_errors, output};
@@ -151,8 +151,8 @@ pub(crate) fn with_key_advice(detail: &str) -> String {
     }
     let what = if detail.contains(NO_KEY) { NO_KEY } else { detail };
     format!(
-        "{what} (set TENURE_API_KEY_FILE to a file with the key, such as api-key in the server's data directory, or \
-         TENURE_API_KEY to the key itself; the key of a login goes only to its own servers{})",
+        "{what} (set TENURE_API_KEY_FILE to a file with the key, TENURE_API_KEY to the key itself, or TENURE_DATA \
+         to the data directory of a server on this machine; the key of a login goes only to its own servers{})",
         crate::service_key::hint()
     )
 }
@@ -202,9 +202,13 @@ impl From<Error> for Failure {
             Error::NotSupported { capability } if capability == "cluster" => Failure::usage(
                 "this command needs a cluster with the built-in storage (set --url or TENURE_URL to one of its nodes)",
             ),
-            Error::NotSupported { .. } => Failure::usage(format!(
-                "{error} (it may need a server, or a newer one: check --url or TENURE_URL)"
-            )),
+            Error::NotSupported { capability } if capability == SERVER_TOO_OLD => {
+                Failure::usage(capability)
+            }
+            Error::NotSupported { .. } => {
+                let advice = "it may need a server: check --url or TENURE_URL";
+                Failure::usage(connect_errors::with_advice(&error.to_string(), advice))
+            }
             other => Failure::new(Exit::Unavailable, other.to_string()),
         }
     }

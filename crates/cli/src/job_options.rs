@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use tenure::{Error, Grant, Once};
-use tenure_api::{JobStart, SkipName};
+use tenure_api::{JobStart, SkipName, brief};
 use tenure_core::budget::default_grace;
 use tenure_core::{Note, limits};
 
@@ -108,7 +108,7 @@ impl JobOptions {
         if self.grace > Some(longest) {
             output::print_message(&format!(
                 "--grace is shortened to {}, half of the TTL (for more, raise --ttl)",
-                output::format_duration(longest)
+                brief(longest)
             ));
         }
         let inherited = || arguments::duration(&grant_variables::variable("TENURE_GRACE")?).ok();
@@ -159,7 +159,7 @@ pub(crate) async fn delay_if_program_is_missing(program: &OsStr, out: &Output) {
         output::print_message(&format!(
             "{} is missing or not executable; waiting {} so that another machine can run the job",
             output::clean(&program.to_string_lossy()),
-            output::format_duration(MISSING_PROGRAM_DELAY)
+            brief(MISSING_PROGRAM_DELAY)
         ));
     }
     tokio::time::sleep(MISSING_PROGRAM_DELAY).await;
@@ -186,7 +186,6 @@ pub(crate) fn failure(error: Error, reword: fn(&str) -> String) -> Failure {
             refusal.field = None;
             refusal.into()
         }
-        Error::NotSupported { .. } => Failure::usage(error.to_string()),
         other => other.into(),
     }
 }

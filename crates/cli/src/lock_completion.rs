@@ -113,7 +113,8 @@ fn find(prefix: &str) -> Option<Vec<String>> {
     }
     let runtime = Builder::new_current_thread().enable_all().build().ok()?;
     let list = async {
-        let query = LocksQuery { limit: Some(NAMES_MAX), ..LocksQuery::default() };
+        let mut query = LocksQuery::default();
+        query.limit = Some(NAMES_MAX);
         connection.connect().await.ok()?.list(prefix, query).await.ok()
     };
     let listed = runtime.block_on(async { timeout(RESPONSE_TIMEOUT, list).await });

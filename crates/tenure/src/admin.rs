@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::{
-    AddMemberRequest, BreakAnswer, BreakRequest, Cluster, ClusterStatus, DrainAnswer, DrainRequest,
-    EndSessionRequest, Info, JobView, Jobs, JobsQuery, KeyList, KeyRequest, KeyRotation, KeySecret,
-    RecallRequest, RerunJobRequest, ResizeRequest, Seconds, SessionEnded, SessionView, Sessions,
-    SessionsQuery, Stats, TransferRequest,
+    AddMemberRequest, BreakAnswer, BreakRequest, Cluster, DrainAnswer, DrainRequest,
+    EndSessionRequest, Info, JobView, Jobs, JobsQuery, KeyList, KeyRequest, KeySecret,
+    RecallRequest, RerunJobRequest, ResizeRequest, RotateRequest, Seconds, SessionEnded,
+    SessionView, Sessions, SessionsQuery, Stats, TransferRequest,
 };
 use tenure_core::{KeyName, LockName, Permits, Reason, SessionId, Token};
 
@@ -52,7 +52,8 @@ impl<'a> Admin<'a> {
         why: &str,
         token: Option<Token>,
     ) -> Result<usize, Error> {
-        let body = RecallRequest { within: Seconds(within), reason: reason(why)?, token };
+        let mut body = RecallRequest::new(Seconds(within), reason(why)?);
+        body.token = token;
         let name = lock_name(name)?;
         Ok(self.client.call(RecallHolders { name, body }).await?.asked)
     }
@@ -69,7 +70,8 @@ impl<'a> Admin<'a> {
             Whose::Token(token) => (Some(token), None),
             Whose::Anyone => (None, Some(true)),
         };
-        let body = BreakRequest { reason: reason(why)?, token, any, delay: None };
+        let mut body = BreakRequest::new(reason(why)?);
+        (body.token, body.any) = (token, any);
         let name = lock_name(name)?;
         self.client.call(Break { name, body }).await
     }
@@ -81,7 +83,7 @@ impl<'a> Admin<'a> {
         name: impl IntoText<LockName>,
         permits: Permits,
     ) -> Result<usize, Error> {
-        let body = ResizeRequest { permits: permits.get() };
+        let body = ResizeRequest::new(permits.get());
         let name = lock_name(name)?;
         Ok(self.client.call(Resize { name, body }).await?.granted)
     }
@@ -128,7 +130,8 @@ impl<'a> Admin<'a> {
 
     /// Ends a session, with all its grants and requests.
     pub async fn end_session(&self, id: SessionId, why: &str) -> Result<SessionEnded, Error> {
-        let body = EndSessionRequest { session: None, reason: Some(reason(why)?) };
+        let mut body = EndSessionRequest::default();
+        body.reason = Some(reason(why)?);
         self.client.call(EndSession { id, body }).await
     }
 
@@ -142,23 +145,11 @@ impl<'a> Admin<'a> {
         self.client.call(AddKey(key)).await
     }
 
-    /// Replaces the secret of a key. The old one stays valid for `overlap`.
+    /// Replaces the secret of a key. The old one stays valid for the request's `overlap`.
     pub async fn rotate_key(
         &self,
         name: KeyName,
-        overlap: Option<Duration>,
-    ) -> Result<KeySecret, Error> {
-        let mut rotation = KeyRotation::default();
-        rotation.overlap = overlap.map(Seconds);
-        self.rotate_key_with(name, rotation).await
-    }
-
-    /// Like [`rotate_key`](Self::rotate_key), but can also set when the key expires. Servers up to 0.4.0 refuse that,
-    /// and change nothing.
-    pub async fn rotate_key_with(
-        &self,
-        name: KeyName,
-        rotation: KeyRotation,
+        rotation: RotateRequest,
     ) -> Result<KeySecret, Error> {
         self.client.call(RotateKey { name, body: rotation }).await
     }
@@ -178,13 +169,8 @@ impl<'a> Admin<'a> {
         self.client.call(GetInfo()).await
     }
 
-    /// The nodes of the cluster.
-    pub async fn cluster(&self) -> Result<Cluster, Error> {
-        Ok(self.cluster_status().await?.cluster)
-    }
-
     /// The nodes of the cluster, and their versions.
-    pub async fn cluster_status(&self) -> Result<ClusterStatus, Error> {
+    pub async fn cluster(&self) -> Result<Cluster, Error> {
         self.client.call(GetCluster()).await
     }
 
@@ -192,7 +178,7 @@ impl<'a> Admin<'a> {
     /// vote, which may take long, because it must receive all data first. It replaces a member with this id and address that
     /// has lost its data.
     pub async fn add_member(&self, id: u64, peer: impl Into<String>) -> Result<Cluster, Error> {
-        let body = AddMemberRequest { id, peer: peer.into() };
+        let body = AddMemberRequest::new(id, peer.into());
         self.client.call(AddMember(body)).await
     }
 
@@ -203,7 +189,9 @@ impl<'a> Admin<'a> {
 
     /// Makes another node the leader: `to`, or the one that is most up to date.
     pub async fn transfer(&self, to: Option<u64>) -> Result<Cluster, Error> {
-        self.client.call(Transfer(TransferRequest { to })).await
+        let mut request = TransferRequest::default();
+        request.to = to;
+        self.client.call(Transfer(request)).await
     }
 
     /// A backup of the whole state at one moment, which contains everything acknowledged before. Clients continue
@@ -221,7 +209,8 @@ impl<'a> Admin<'a> {
     /// Stops a server: it sends its clients to other servers, and holders may renew here for `within`. The default is
     /// the server's setting.
     pub async fn drain(&self, within: Option<Duration>) -> Result<DrainAnswer, Error> {
-        let body = DrainRequest { within: within.map(Seconds) };
+        let mut body = DrainRequest::default();
+        body.within = within.map(Seconds);
         self.client.call(Drain(body)).await
     }
 }

@@ -222,7 +222,8 @@ impl Changes {
         if let Some(cursor) = &self.from {
             return Ok(cursor.clone());
         }
-        let query = LocksQuery { limit: Some(1), ..LocksQuery::default() };
+        let mut query = LocksQuery::default();
+        query.limit = Some(1);
         Ok(Cursor(self.client.call(ListLocks(query)).await?.cursor))
     }
 
@@ -235,20 +236,17 @@ impl Changes {
         };
         let own = Prefix::new(&self.prefix).map_err(|why| Refusal::text("prefix", &why))?;
         let locks = wants(self.locks).then(|| namespace.full_prefix(&self.prefix)).transpose()?;
-        let rows = RowFilter {
-            table: full(&self.table)?,
-            tables: namespace.full_prefix("")?,
-            keys: own.clone(),
-            topic: self.topic.clone()?,
-            previous: self.previous,
-        };
-        let resources =
-            ResourceFilter { kind: full(&self.kind)?, kinds: namespace.full_prefix("")?, ids: own };
-        Ok(ChangeFilter {
-            locks,
-            rows: wants(self.rows).then_some(rows),
-            resources: wants(self.resources).then_some(resources),
-        })
+        let mut rows = RowFilter::default();
+        (rows.table, rows.tables) = (full(&self.table)?, namespace.full_prefix("")?);
+        (rows.keys, rows.topic) = (own.clone(), self.topic.clone()?);
+        rows.previous = self.previous;
+        let mut resources = ResourceFilter::default();
+        resources.kind = full(&self.kind)?;
+        (resources.kinds, resources.ids) = (namespace.full_prefix("")?, own);
+        let mut filter = ChangeFilter::default();
+        (filter.locks, filter.rows) = (locks, wants(self.rows).then_some(rows));
+        filter.resources = wants(self.resources).then_some(resources);
+        Ok(filter)
     }
 }
 

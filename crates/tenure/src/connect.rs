@@ -31,9 +31,6 @@ pub const SESSION_TTL_DEFAULT: Duration = tenure_core::budget::SESSION_TTL_DEFAU
 pub const RETRY_DEFAULT: Duration = Duration::from_secs(10);
 /// The default of [`Connect::wait_allowance`].
 const WAIT_ALLOWANCE_MIN: Duration = Duration::from_secs(1);
-#[doc(hidden)]
-#[deprecated(note = "use `RETRY_DEFAULT`")]
-pub const PATIENCE_DEFAULT: Duration = RETRY_DEFAULT;
 /// How long a request that may wait without limit, and is not queued yet, is repeated while its server is away: longer
 /// than a restart, an upgrade or a move to another machine takes.
 const RESTART_RETRY_DEFAULT: Duration = Duration::from_secs(600);

@@ -120,7 +120,7 @@ impl Election {
 
     /// The leader now; `None`: there is none.
     pub async fn leader(&self) -> Result<Option<Leader>, Error> {
-        Ok(leader_of(&self.client.call(GetLock(self.name.clone()?)).await?.view))
+        Ok(leader_of(&self.client.call(GetLock(self.name.clone()?)).await?))
     }
 
     /// The leader now, and each later one; `None` while there is none. A leader that is replaced quickly may be left
@@ -145,7 +145,7 @@ impl Election {
         let mut last: Option<Option<Leader>> = None;
         let mut changes = None;
         loop {
-            let view = self.client.call(GetLock(name.clone())).await?.view;
+            let view = self.client.call(GetLock(name.clone())).await?;
             let leader = leader_of(&view);
             if last.as_ref() != Some(&leader) {
                 if to.send(Ok(leader.clone())).await.is_err() {

@@ -6,6 +6,10 @@ use std::time::Duration;
 use tenure_api::{Code, CycleMember, Holder, LostEvent, LostName, StatusName};
 use tenure_core::{BadText, LockName, Permits, RequestId, SessionId, Token};
 
+/// The `capability` and the text of [`Error::NotSupported`] if the server lacks something that this library needs.
+pub const SERVER_TOO_OLD: &str =
+    "the server is too old for this client (upgrade the servers first)";
+
 /// A failed call.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -36,10 +40,10 @@ pub enum Error {
         /// Why the outcome is unknown.
         why: String,
     },
-    /// This backend does not have the feature.
-    #[error("not supported by this backend: {capability}")]
+    /// This backend does not have the feature, or the server is too old.
+    #[error("{}", describe_unsupported(capability))]
     NotSupported {
-        /// The feature.
+        /// The feature, or [`SERVER_TOO_OLD`].
         capability: String,
     },
     /// The answer is invalid: the URL is probably not that of a Tenure server.
@@ -55,6 +59,13 @@ pub enum Error {
         /// The locks and resources.
         names: Vec<String>,
     },
+}
+
+fn describe_unsupported(capability: &str) -> String {
+    match capability {
+        SERVER_TOO_OLD => SERVER_TOO_OLD.to_owned(),
+        _ => format!("not supported by this backend: {capability}"),
+    }
 }
 
 /// A request that the server or the library refuses.

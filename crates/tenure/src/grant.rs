@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use tenure_api::{Mode, RenewRequest, Seconds};
+use tenure_api::{Mode, Seconds};
 use tenure_core::{Lease, LockName, Note, Owner as OwnerText, RequestId, SessionHandle, Token};
 use tenure_runtime::Moment;
 
@@ -313,7 +313,9 @@ impl Grant {
     /// Replaces the note that others see, 1,024 bytes at most.
     pub async fn set_note(&self, note: impl IntoText<Note>) -> Result<(), GrantError> {
         let note = note.into_text().map_err(|why| Error::from(Refusal::text("note", &why)))?;
-        self.call(Renew(RenewRequest { note: Some(note), ..self.held.renewal() })).await?;
+        let mut body = self.held.renewal();
+        body.note = Some(note);
+        self.call(Renew(body)).await?;
         Ok(())
     }
 
@@ -413,7 +415,9 @@ impl Grant {
             pending.settle();
         } else {
             let ttl = Some(Seconds(good_for));
-            self.call(Renew(RenewRequest { ttl, ..self.held.renewal() })).await?;
+            let mut body = self.held.renewal();
+            body.ttl = ttl;
+            self.call(Renew(body)).await?;
         }
         self.needs_release = false;
         Ok(GrantHandle::new(self.name.clone(), tokens, lease))

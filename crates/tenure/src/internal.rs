@@ -75,6 +75,6 @@ mod weak_list;
 
 pub(crate) use client::Client;
 pub(crate) use client_handle::ClientHandle;
-pub(crate) use events::{Events, FeedEvent, SessionEvent};
+pub(crate) use events::{Events, FeedEvent};
 pub(crate) use failure::{Denied, Failure, Obstacle};
 pub(crate) use namespace::Namespace;

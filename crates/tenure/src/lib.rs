@@ -51,9 +51,9 @@
 //! to 16 connections for acquires and small writes, 16 for releases,
 //! 48 for reads and large writes, 32 for renewals, and one for each stream and for each session with a grant or waiter.
 //!
-//! Waiters in a session send nothing while they wait. A waiter with its own `ttl`, or at an older server, keeps a
-//! request open, and the library checks that server every 3 s. Without a WebSocket, 96 such waiters get a connection
-//! each; further ones poll about once a second and keep their positions.
+//! Waiters in a session send nothing while they wait. A waiter with its own `ttl` keeps a request open, and the
+//! library checks its server every 3 s. Without a WebSocket, 96 such waiters get a connection each; further ones poll
+//! about once a second and keep their positions.
 //!
 //! On a slow network, a large response delays the others on the WebSocket, and the library moves to a new connection.
 //! For a minute after any move, reads, operations that return a value, and new streams of rows or resources get
@@ -100,13 +100,11 @@ mod topics;
 pub use admin::{Admin, Whose};
 pub use backup::Backup;
 pub use changes::{ChangeStream, Changes, Consumer, Cursor, DispatchError, Event};
-#[allow(deprecated, reason = "programs may use the old name")]
-pub use connect::PATIENCE_DEFAULT;
 pub use connect::{Connect, RETRY_DEFAULT, SESSION_TTL_DEFAULT};
 pub use election::{Election, Leader, Leaders, Leadership};
 pub use error::{
     AcquireError, ConnectError, Cycle, Error, Force, GrantError, Held, Loss, LossReason, Refusal,
-    ReleaseError, RunError, SessionEnd,
+    ReleaseError, RunError, SERVER_TOO_OLD, SessionEnd,
 };
 pub use grant::handle::GrantHandle;
 pub use grant::upgrade::UpgradeError;

@@ -133,7 +133,7 @@ impl<'a> Once<'a> {
     ) -> Result<Attempt, Error> {
         self.try_acquire_with_notices(|notice| match notice {
             JobNotice::Response(response) => observe(*response),
-            JobNotice::PlanWarning(text) | JobNotice::IgnoredOption(text) => log_warning(text),
+            JobNotice::PlanWarning(text) => log_warning(text),
             JobNotice::TimeZone(_) => {}
         })
         .await

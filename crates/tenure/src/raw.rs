@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::{
-    AcquireRequest, CheckAnswer, CheckRequest, FindRequest, Grant, GrantRelease, ReleaseRequest,
-    Released, RenewRequest, Renewed, Seconds,
+    AcquireRequest, CheckAnswer, CheckRequest, FindRequest, Grant, ReleaseRequest, Released,
+    RenewRequest, Renewed, Seconds,
 };
 use tenure_core::{Lease, LockName, Note, RequestId, Token};
 
@@ -15,7 +15,7 @@ use crate::error::{AcquireError, Error, GrantError, Loss, Refusal};
 use crate::internal::ClientHandle;
 use crate::internal::acquire::{self, Lifetime};
 use crate::internal::call::Call;
-use crate::internal::calls::{Check, Find, Release, ReleaseWithNames, Renew};
+use crate::internal::calls::{Check, Find, Release, Renew};
 use crate::internal::retry::rule::RetryRule;
 use crate::internal::{Denied, Failure, interim, pool};
 use crate::text::{IntoText, lock_name};
@@ -95,18 +95,17 @@ impl<'a> Raw<'a> {
     ) -> Result<Renewed, GrantError> {
         let ttl = ttl.map(Seconds);
         let (name, lease) = (self.of.clone(), Some(lease));
-        let body = RenewRequest { name, lease, ttl, note, ..RenewRequest::default() };
-        Ok(self.call(Renew(body)).await?.renewed)
+        let mut body = RenewRequest::default();
+        (body.name, body.lease, body.ttl) = (name, lease, ttl);
+        body.note = note;
+        self.call(Renew(body)).await
     }
 
-    /// Releases a grant.
+    /// Releases a grant. If it has several locks, the result names them.
     pub async fn release(&self, lease: Lease) -> Result<Released, GrantError> {
-        self.call(self.release_of(lease)).await
-    }
-
-    /// Like [`Raw::release`]. If the grant has several locks, the result names them, unless the server is of 0.6.0 or older.
-    pub async fn release_with_names(&self, lease: Lease) -> Result<GrantRelease, GrantError> {
-        self.call(ReleaseWithNames(self.release_of(lease))).await
+        let mut body = ReleaseRequest::default();
+        (body.name, body.lease) = (self.of.clone(), Some(lease));
+        self.call(Release(body)).await
     }
 
     /// The grant that this API key has got for one lock with this request ID; `None`: there is none yet, or the server has
@@ -116,13 +115,10 @@ impl<'a> Raw<'a> {
         name: LockName,
         request_id: RequestId,
     ) -> Result<Option<Grant>, Error> {
-        let find = Find { name, body: FindRequest { request_id } };
+        let find = Find { name, body: FindRequest::new(request_id) };
         match self.client.retry(find, RetryRule::UntilAccepted).await {
             Ok(grant) => Ok(Some(grant)),
             Err(failure) if failure.loss_reason().is_some() => Ok(None),
-            Err(failure) if failure.is_unknown_route() => {
-                Err(Error::NotSupported { capability: "finding a lock by its request ID".into() })
-            }
             Err(failure) => Err(failure.of_repeatable().into()),
         }
     }
@@ -133,7 +129,8 @@ impl<'a> Raw<'a> {
         names: Vec<LockName>,
         request: RequestId,
     ) -> Result<Released, GrantError> {
-        let body = ReleaseRequest { names, request_id: Some(request), ..ReleaseRequest::default() };
+        let mut body = ReleaseRequest::default();
+        (body.names, body.request_id) = (names, Some(request));
         self.call(Release(body)).await
     }
 
@@ -163,12 +160,7 @@ impl<'a> Raw<'a> {
         token: Token,
     ) -> Result<CheckAnswer, Error> {
         let name = lock_name(name)?;
-        self.client.call(Check { name, body: CheckRequest { token } }).await
-    }
-
-    fn release_of(&self, lease: Lease) -> Release {
-        let name = self.of.clone();
-        Release(ReleaseRequest { name, lease: Some(lease), ..ReleaseRequest::default() })
+        self.client.call(Check { name, body: CheckRequest::new(token) }).await
     }
 
     async fn call<C: Call>(&self, call: C) -> Result<C::Answer, GrantError> {

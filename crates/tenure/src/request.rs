@@ -56,7 +56,11 @@ impl Wanted {
     ) -> Self {
         let permits = permits.map(Permits::get);
         let wire = match name {
-            Ok(name) => Ok(WireWanted { name, mode, permits, weight: None }),
+            Ok(name) => {
+                let mut wire = WireWanted::new(name);
+                (wire.mode, wire.permits) = (mode, permits);
+                Ok(wire)
+            }
             Err(why) => Err(Refusal::text("name", &why)),
         };
         Wanted { wire }
@@ -143,7 +147,8 @@ impl<'a> Request<'a> {
             if locks.is_empty() {
                 return Err(Refusal::field("locks", "must name 1 to 256 locks"));
             }
-            let body = AcquireRequest { locks: Some(locks), ..AcquireRequest::default() };
+            let mut body = AcquireRequest::default();
+            body.locks = Some(locks);
             Ok(RequestParams { body, session: None, wait: None, at_most: None, is_pool: false })
         });
         Request { client, params }

@@ -212,8 +212,8 @@ impl<V: Row> Table<V> {
     /// A number that no other call returns for this table, not even after a crash or if the table is deleted and
     /// created again. Numbers may be skipped.
     pub async fn next_id(&self) -> Result<u64, Error> {
-        let body =
-            IdsRequest { count: None, request_id: Some(random::request_id(&*self.client.runtime)) };
+        let mut body = IdsRequest::default();
+        body.request_id = Some(random::request_id(&*self.client.runtime));
         Ok(self.client.call(TakeIds { table: self.full_name()?, body }).await?.id)
     }
 
@@ -281,7 +281,8 @@ impl<'a> Tables<'a> {
     pub async fn list(&self) -> Result<Vec<TableSeen>, Error> {
         let (mut all, mut after) = (Vec::new(), None);
         loop {
-            let query = TablesQuery { after, limit: None };
+            let mut query = TablesQuery::default();
+            query.after = after;
             let page = self.client.call(ListTables(query)).await?;
             all.extend(page.tables);
             after = page.next;

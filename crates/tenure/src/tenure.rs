@@ -4,8 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_api::{
-    Incidents, IncidentsQuery, LockDetails, LockView, Locks, LocksQuery, Seconds, StartJobRequest,
-    WaitChain,
+    Incidents, IncidentsQuery, LockView, Locks, LocksQuery, Seconds, StartJobRequest, WaitChain,
 };
 use tenure_core::{LockName, Permits, RequestId};
 
@@ -164,11 +163,6 @@ impl Tenure {
 
     /// The holders, the queue and the recent history of a lock.
     pub async fn why(&self, name: impl IntoText<LockName>) -> Result<LockView, Error> {
-        Ok(self.lock_details(name).await?.view)
-    }
-
-    /// Like [`Tenure::why`], with the API key of each past grant.
-    pub async fn lock_details(&self, name: impl IntoText<LockName>) -> Result<LockDetails, Error> {
         let name = name.into_text().map_err(|why| Refusal::text("name", &why))?;
         self.client.call(GetLock(name)).await
     }
@@ -189,9 +183,10 @@ impl Tenure {
     }
 
     /// A page of the locks whose names begin with `prefix`, which replaces the prefix of the query.
-    pub async fn list(&self, prefix: &str, query: LocksQuery) -> Result<Locks, Error> {
+    pub async fn list(&self, prefix: &str, mut query: LocksQuery) -> Result<Locks, Error> {
         let full = self.client.namespace.full_prefix(prefix)?;
-        self.client.call(ListLocks(LocksQuery { prefix: Some(full), ..query })).await
+        query.prefix = Some(full);
+        self.client.call(ListLocks(query)).await
     }
 
     /// Takes over a grant that another process has left with [`Grant::into_handle`]. The grant gets a new lease and a

@@ -77,7 +77,7 @@ async fn use_lock(tenure: &Tenure) {
     let second = tenure.lock("a").owner(&tenure.owner("second")).wait(WAIT).acquire().await;
     assert!(matches!(second, Err(AcquireError::TimedOut(_))), "{second:?}");
     grant.release().await.unwrap();
-    assert!(!tenure.lock_details("a").await.unwrap().view.history.is_empty());
+    assert!(!tenure.why("a").await.unwrap().history.is_empty());
     loop {
         let event = changes.next().await.unwrap().unwrap();
         if let Event::Change { change: ChangeEvent::Lock { held: Some(held), .. }, .. } = event {

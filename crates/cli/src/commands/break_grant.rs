@@ -2,13 +2,13 @@
 
 use clap::Args;
 use tenure::{Error, Tenure, Whose};
-use tenure_api::{BreakAnswer, Code, LockView};
+use tenure_api::{BreakAnswer, Code, LockView, brief};
 use tenure_core::{LockName, Reason, Token};
 
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::output::{clean, count, format_duration, messages, terminal};
+use crate::output::{clean, count, messages, terminal};
 
 /// Take a lock from its holder by force
 ///
@@ -66,21 +66,8 @@ pub(crate) fn run(arguments: BreakArgs, global: &Global) -> Result<(), Failure> 
         if out.quiet {
             return Ok(());
         }
-        let seems_unchanged = matches!(
-            (whose, &answer),
-            (Whose::Anyone, BreakAnswer { broken: 0, next_granted: false, opened: false })
-        );
-        if seems_unchanged && !is_opening_reported(&tenure).await {
-            let name = clean(name.as_str());
-            return out.line(&format!("{name}: it was not held; any delay has ended"));
-        }
         out.line(&broken(&name, whose, &answer))
     })
-}
-
-/// Whether the server is known to send `opened`. The versions without that field also lack `changes_since`.
-async fn is_opening_reported(tenure: &Tenure) -> bool {
-    tenure.admin().info().await.is_ok_and(|info| info.changes_since.is_some())
 }
 
 fn not_broken(name: &LockName, whose: Whose, error: Error) -> Failure {
@@ -143,7 +130,7 @@ fn held_by(view: &LockView, token: Token) -> (Whose, String) {
     let held = view.holders.iter().find(|held| held.holder.token == token);
     let holder = &held.expect("it was found there").holder;
     let who = messages::holder_name(holder.note.as_ref(), &holder.owner);
-    let held_for = format_duration(holder.held_for.get());
+    let held_for = brief(holder.held_for.get());
     (Whose::Token(token), format!("is held by {who} for {held_for} (token {token})"))
 }
 

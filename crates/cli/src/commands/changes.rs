@@ -4,15 +4,13 @@ use std::time::{Duration, SystemTime};
 
 use clap::{Args, ValueEnum};
 use tenure::{ChangeStream, Changes, Cursor, Event, Tenure};
-use tenure_api::{ActionName, ChangeEvent, ChangesSeen, RowActionName, StatusName};
+use tenure_api::{ActionName, ChangeEvent, ChangesSeen, RowActionName, StatusName, brief};
 
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::local_time;
-use crate::output::{
-    self, Cell, Output, Style, clean, format_duration, json_line, messages, reader,
-};
+use crate::output::{self, Cell, Output, Style, clean, json_line, messages, reader};
 
 /// The stream does not mark the end of the stored changes, so `--until` also ends after this long without one.
 const QUIET_TIME_MAX: Duration = Duration::from_secs(2);
@@ -81,19 +79,14 @@ impl Start {
                 None => changes,
             });
         };
-        match tenure.admin().info().await?.changes_since.map(SystemTime::from) {
-            None => {
-                return Err(Failure::usage(
-                    "--since needs a newer server (upgrade it, or use --after 0 for all stored changes)",
-                ));
-            }
-            Some(stored) if stored > since => {
-                output::print_message(&format!(
-                    "--since is too early: changes are stored since {}, so earlier ones are not shown",
-                    local_time::format(stored)
-                ));
-            }
-            Some(_) => {}
+        let stored = tenure.admin().info().await?.changes_since;
+        let stored =
+            SystemTime::from(stored.ok_or_else(|| Failure::usage(tenure::SERVER_TOO_OLD))?);
+        if stored > since {
+            output::print_message(&format!(
+                "--since is too early: changes are stored since {}, so earlier ones are not shown",
+                local_time::format(stored)
+            ));
         }
         Ok(changes.from(Cursor::before(since)))
     }
@@ -204,7 +197,7 @@ async fn consume(changes: Changes, name: &str, start: &Start, out: &Output) -> R
 fn show(event: Event, start: &Start, out: &Output) -> Result<(), Failure> {
     match event {
         Event::Change { cursor, change } if out.json => {
-            out.json(&ChangesSeen { cursor: cursor.to_string(), change })
+            out.json(&ChangesSeen::builder().cursor(cursor.to_string()).change(change).build())
         }
         Event::Change { change, .. } => {
             let cells = match change {
@@ -219,7 +212,11 @@ fn show(event: Event, start: &Start, out: &Output) -> Result<(), Failure> {
                 "changes are missing here, they are no longer stored (current state: tenure ls, tenure table rows)",
             );
             let cursor = missing.cursor().to_string();
-            let answer = tenure_api::Changes { changes: Vec::new(), cursor, resync: true };
+            let answer = tenure_api::Changes::builder()
+                .changes(Vec::new())
+                .cursor(cursor)
+                .resync(true)
+                .build();
             if out.json { out.json(&answer) } else { Ok(()) }
         }
     }
@@ -242,12 +239,10 @@ fn of_lock(change: &ChangeEvent) -> Vec<Cell> {
     ];
     line.extend(token.map(|token| Cell::new(format!("token {token}"), Style::Faint)));
     line.extend(owner.as_ref().map(|owner| messages::holder_name(note.as_ref(), owner).into()));
-    line.extend(waited.map(|waited| {
-        Cell::new(format!("waited {}", format_duration(waited.get())), Style::Faint)
-    }));
     line.extend(
-        held.map(|held| Cell::new(format!("held {}", format_duration(held.get())), Style::Faint)),
+        waited.map(|waited| Cell::new(format!("waited {}", brief(waited.get())), Style::Faint)),
     );
+    line.extend(held.map(|held| Cell::new(format!("held {}", brief(held.get())), Style::Faint)));
     line.extend(by.as_ref().map(|by| Cell::new(format!("by {by}"), Style::Alert)));
     line.extend(reason.as_ref().map(|reason| Cell::from(format!("\"{reason}\""))));
     line

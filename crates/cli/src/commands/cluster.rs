@@ -5,7 +5,7 @@ pub(super) mod members;
 
 use clap::Subcommand;
 use tenure::config::DEFAULT_URL;
-use tenure_api::ClusterStatus;
+use tenure_api::Cluster;
 
 use crate::arguments::Global;
 use crate::connection::Connection;
@@ -99,7 +99,7 @@ fn run_members(members: Members, global: &Global) -> Result<(), Failure> {
         let admin = tenure.admin();
         let cluster = match members {
             Members::Status => {
-                return show_status(connection, &admin.cluster_status().await?).await;
+                return show_status(connection, &admin.cluster().await?).await;
             }
             Members::Add { member: (id, peer) } => {
                 admin.add_member(id, peer).await.map_err(failed)?
@@ -112,9 +112,9 @@ fn run_members(members: Members, global: &Global) -> Result<(), Failure> {
     })
 }
 
-async fn show_status(connection: &Connection, status: &ClusterStatus) -> Result<(), Failure> {
-    let (out, cluster) = (connection.out(), &status.cluster);
-    if out.json { out.json(status) } else { members::show_status(status, out) }?;
+async fn show_status(connection: &Connection, cluster: &Cluster) -> Result<(), Failure> {
+    let out = connection.out();
+    if out.json { out.json(cluster) } else { members::show_status(cluster, out) }?;
     if members::has_working_leader(cluster) {
         return Ok(());
     }

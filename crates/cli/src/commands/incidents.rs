@@ -4,9 +4,9 @@ use std::time::SystemTime;
 
 use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use tenure::{Error, Refusal, Tenure};
+use tenure::Tenure;
 use tenure_api::{
-    ActionName, Code, Incident, IncidentKind, IncidentRun, Incidents, IncidentsQuery,
+    ActionName, Incident, IncidentKind, IncidentRun, Incidents, IncidentsQuery, brief,
 };
 use tenure_core::{Prefix, WallTime, limits};
 
@@ -14,7 +14,7 @@ use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::local_time;
-use crate::output::{self, Cell, Output, Style, format_duration, messages};
+use crate::output::{self, Cell, Output, Style, messages};
 
 const KINDS: [&str; 6] = ["broken", "lost", "job_failed", "job_missed", "gave_up", "long_wait"];
 const SHOWN_DEFAULT: usize = 20;
@@ -59,9 +59,6 @@ pub(crate) fn run(arguments: IncidentsArgs, global: &Global) -> Result<(), Failu
             query.runs_per_job = Some(SHOWN_RUNS_MAX);
         }
         let found = read(&tenure, query, arguments.limit.unwrap_or(limit)).await?;
-        let found = found.ok_or_else(|| {
-            Failure::usage("this server is too old to list incidents (upgrade it)")
-        })?;
         if out.json {
             return out.json(&found.incidents);
         }
@@ -82,26 +79,16 @@ pub(crate) fn run(arguments: IncidentsArgs, global: &Global) -> Result<(), Failu
     })
 }
 
-/// Up to `limit` incidents. `None`: the server is of an earlier version.
+/// Up to `limit` incidents.
 pub(super) async fn read(
     tenure: &Tenure,
     mut query: IncidentsQuery,
     limit: usize,
-) -> Result<Option<Incidents>, Failure> {
+) -> Result<Incidents, Failure> {
     let mut all = Incidents::default();
     while all.incidents.len() < limit {
         query.limit = Some((limit - all.incidents.len()).min(limits::PAGE_MAX));
-        let page = match tenure.incidents(query.clone()).await {
-            Err(Error::Refused(Refusal { code: Code::NotFound, .. })) => return Ok(None),
-            // A server of an earlier version does not know the parameter.
-            Err(Error::Refused(Refusal { code: Code::BadRequest, .. }))
-                if query.runs_per_job.is_some() =>
-            {
-                query.runs_per_job = None;
-                continue;
-            }
-            page => page?,
-        };
+        let page = tenure.incidents(query.clone()).await?;
         all.incomplete |= page.incomplete;
         all.incidents.extend(page.incidents);
         (all.next, query.after) = (page.next.clone(), page.next);
@@ -109,7 +96,7 @@ pub(super) async fn read(
             break;
         }
     }
-    Ok(Some(all))
+    Ok(all)
 }
 
 /// Prints incidents under a heading, or nothing if there is none.
@@ -133,7 +120,7 @@ fn show(incident: &Incident, out: &Output) -> Result<(), Failure> {
         (_, ended) => ended.as_str(),
     };
     let activity = if incident.is_wait() { "waiting" } else { "holding" };
-    let duration = format_duration(incident.duration.get());
+    let duration = brief(incident.duration.get());
     let summary = match (&incident.run, describe_missed(incident)) {
         (Some(run), _) => format!("run {} after {duration}", describe_outcome(run)),
         (None, Some(missed)) => format!("{missed} in the {duration} before"),

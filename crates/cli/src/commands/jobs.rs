@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use tenure::{Admin, Error, Refusal, Tenure};
+use tenure::{Admin, Error, Refusal, SERVER_TOO_OLD, Tenure};
 use tenure_api::{
     Code, Incident, IncidentsQuery, JobStateName, JobView, JobsQuery, LockView, PurposeName,
 };
@@ -136,7 +136,8 @@ pub(super) async fn read_late(
     (query.prefix, query.state) =
         (Prefix::new(prefix).ok(), Some("failed,overdue,hung".to_owned()));
     match read_all(tenure.admin(), query).await {
-        Err(Error::NotSupported { .. } | Error::Refused(Refusal { code: Code::NotFound, .. })) => {
+        // A server of 0.7.0 has no jobs while it writes a format version below 6.
+        Err(Error::NotSupported { capability }) if capability != SERVER_TOO_OLD => {
             Ok(BTreeMap::new())
         }
         jobs => Ok(jobs?.into_iter().map(|job| (job.name, job.state)).collect()),
@@ -148,12 +149,12 @@ async fn list(admin: Admin<'_>, filter: JobFilter, out: &Output) -> Result<(), F
     (query.prefix, query.limit) = (filter.prefix.clone(), Some(1));
     // A monitor with a mistyped name must not report success.
     if let Some(prefix) = &filter.prefix
-        && admin.jobs(query.clone()).await.map_err(explain)?.jobs.is_empty()
+        && admin.jobs(query.clone()).await?.jobs.is_empty()
     {
         return Err(Failure::new(Exit::No, format!("no job begins with {}", prefix.as_str())));
     }
     query.state = state_list(&filter.state);
-    let jobs = read_all(admin, query).await.map_err(explain)?;
+    let jobs = read_all(admin, query).await?;
     display::print_list(&jobs, out)?;
     check_states(&jobs)
 }
@@ -164,7 +165,7 @@ async fn show(tenure: &Tenure, name: LockName, out: &Output) -> Result<(), Failu
     (query.name, query.to) = (Some(name), job.runs.last().map(|oldest| oldest.started_at));
     // Programs may parse piped text, so that has no incidents.
     let limit = if out.json || out.is_interactive() { EARLIER_INCIDENTS_MAX } else { 0 };
-    let mut earlier = incidents::read(tenure, query, limit).await?.unwrap_or_default();
+    let mut earlier = incidents::read(tenure, query, limit).await?;
     earlier.incidents.retain(|it| job.runs.iter().all(|run| Some(run.token) != it.token));
     if out.json {
         out.json(&ShownJob { job: &job, earlier_incidents: &earlier.incidents })?;
@@ -219,7 +220,7 @@ async fn remove(admin: Admin<'_>, arguments: RemoveArgs, out: &Output) -> Result
             Err(held @ Error::Refused(Refusal { code: Code::Held, .. })) => {
                 left.push((name, explain(held)))
             }
-            Err(error) => return Err(explain(error)),
+            Err(error) => return Err(error.into()),
         }
     }
     let count = left.len();
@@ -252,7 +253,7 @@ async fn names_to_remove(
     }
     let mut query = JobsQuery::default();
     (query.prefix, query.state) = (Some(prefix), state_list(&arguments.state));
-    let jobs = read_all(admin, query).await.map_err(explain)?;
+    let jobs = read_all(admin, query).await?;
     if jobs.is_empty() {
         return Err(Failure::new(Exit::No, "no job matches (see: tenure jobs)"));
     }
@@ -266,7 +267,7 @@ fn state_list(states: &[String]) -> Option<String> {
 async fn read_one(admin: Admin<'_>, name: &LockName) -> Result<JobView, Failure> {
     admin.job(name.clone()).await.map_err(|error| match error {
         Error::Refused(Refusal { code: Code::NotFound, .. }) => no_such_job(name),
-        other => explain(other),
+        other => other.into(),
     })
 }
 
@@ -287,11 +288,6 @@ fn no_such_job(name: &LockName) -> Failure {
 
 fn explain(error: Error) -> Failure {
     match error {
-        Error::NotSupported { .. } | Error::Refused(Refusal { code: Code::NotFound, .. }) => {
-            Failure::usage(
-                "jobs need servers with format version 6 (upgrade all servers; until then, use: tenure ls --jobs)",
-            )
-        }
         Error::Refused(Refusal { code: Code::Held, detail, .. }) => Failure::new(
             Exit::No,
             format!("the job is running: {detail} (to stop it: tenure break)"),

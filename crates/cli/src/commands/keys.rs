@@ -7,7 +7,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use sha2::{Digest, Sha256};
 use tenure::{Error, Tenure};
-use tenure_api::{Code, InfoKey, KeyRequest, KeyRotation, KeySecret, KeyView, RoleName, Seconds};
+use tenure_api::{
+    Code, InfoKey, KeyRequest, KeySecret, KeyView, RoleName, RotateRequest, Seconds, brief,
+};
 use tenure_core::{KeyName, Prefix};
 use tenure_server::{Config, Overrides};
 
@@ -15,8 +17,8 @@ use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::invitation::Invitation;
-use crate::output::{self, Cell, Columns, Output, Row, Style, clean, format_duration, shell_word};
-use crate::server_health;
+use crate::output::{self, Cell, Columns, Output, Row, Style, clean, shell_word};
+use crate::{server_health, text_input};
 
 /// Longest key read for `hash`.
 const KEY_BYTES_MAX: u64 = 4096;
@@ -207,10 +209,10 @@ async fn rotate(key: RotateKey, tenure: &Tenure, connection: &Connection) -> Res
     if !key.overlap.is_zero() {
         output::print_message(&format!(
             "the old secret stays valid for {} (to end it at once, rotate with --overlap 0)",
-            format_duration(key.overlap.min(expires_in.unwrap_or(Duration::MAX)))
+            brief(key.overlap.min(expires_in.unwrap_or(Duration::MAX)))
         ));
     }
-    if let Some(left) = expires_in.map(format_duration) {
+    if let Some(left) = expires_in.map(brief) {
         output::print_message(&match key.expires {
             Some(_) => format!("the key expires in {left}"),
             None => format!(
@@ -222,16 +224,10 @@ async fn rotate(key: RotateKey, tenure: &Tenure, connection: &Connection) -> Res
 }
 
 async fn replace_secret(key: &RotateKey, tenure: &Tenure) -> Result<KeySecret, Failure> {
-    let mut rotation = KeyRotation::default();
+    let mut rotation = RotateRequest::default();
     rotation.overlap = Some(Seconds(key.overlap));
     rotation.expires = key.expires.map(Seconds);
-    tenure.admin().rotate_key_with(key.name.clone(), rotation).await.map_err(|error| match error {
-        Error::Refused(refusal) if refusal.detail.starts_with("unknown field `expires`") => Failure::usage(
-            "the server is too old for --expires, so the key is unchanged (upgrade the server, or create another \
-             key: tenure keys add)",
-        ),
-        other => Failure::from(other),
-    })
+    Ok(tenure.admin().rotate_key(key.name.clone(), rotation).await?)
 }
 
 fn request(add: AddKey) -> KeyRequest {
@@ -241,17 +237,13 @@ fn request(add: AddKey) -> KeyRequest {
         Role::Write => RoleName::Write,
         Role::Operator => RoleName::Operator,
     };
-    KeyRequest {
-        name: add.name,
-        roles: add.roles.iter().map(role).collect(),
-        prefixes: add.prefixes,
-        max_ttl: add.max_ttl.map(Seconds),
-        held: add.max_held,
-        waiting: add.max_waiting,
-        sessions: add.max_sessions,
-        requests_per_second: add.requests_per_second,
-        expires: add.expires.map(Seconds),
-    }
+    let mut request = KeyRequest::new(add.name, add.roles.iter().map(role).collect());
+    (request.prefixes, request.max_ttl) = (add.prefixes, add.max_ttl.map(Seconds));
+    (request.held, request.waiting) = (add.max_held, add.max_waiting);
+    request.sessions = add.max_sessions;
+    request.requests_per_second = add.requests_per_second;
+    request.expires = add.expires.map(Seconds);
+    request
 }
 
 /// Creates a secret, and prints it or an invitation.
@@ -293,7 +285,7 @@ fn show_secret(secret: &KeySecret, out: &Output) -> Result<(), Failure> {
 }
 
 fn row(key: &KeyView) -> Row {
-    let expires = key.expires_in.map(|left| format!("in {}", format_duration(left.get())));
+    let expires = key.expires_in.map(|left| format!("in {}", brief(left.get())));
     let source = format!("created by {}", key.by);
     let mut row = cells(&key.name, &key.roles, &key.prefixes, expires, &source);
     row.push(("MADE BY", key.by.as_str().into()));
@@ -351,9 +343,7 @@ fn role_word(role: RoleName) -> &'static str {
 }
 
 fn hash(out: &Output) -> Result<(), Failure> {
-    let mut text = String::new();
-    let read = std::io::stdin().lock().take(KEY_BYTES_MAX).read_to_string(&mut text);
-    read.map_err(|error| {
+    let text = text_input::read(std::io::stdin().lock().take(KEY_BYTES_MAX)).map_err(|error| {
         Failure::usage(format!("cannot read the key from standard input: {error}"))
     })?;
     let key = text.lines().next().unwrap_or_default().trim();
@@ -363,7 +353,6 @@ fn hash(out: &Output) -> Result<(), Failure> {
     if let Some(why) = tenure_server::weakness(key) {
         return Err(Failure::usage(format!("the key {why} (to create one: openssl rand -hex 24)")));
     }
-    let digits: String =
-        Sha256::digest(key.as_bytes()).iter().map(|byte| format!("{byte:02x}")).collect();
+    let digits = hex::encode(Sha256::digest(key.as_bytes()));
     if out.json { out.json(&serde_json::json!({ "sha256": digits })) } else { out.line(&digits) }
 }

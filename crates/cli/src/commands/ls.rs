@@ -2,14 +2,14 @@
 
 use clap::{Args, ValueEnum};
 use tenure::Tenure;
-use tenure_api::{JobStateName, LockView, LocksQuery, SortName, StateFilter};
+use tenure_api::{JobStateName, LockView, LocksQuery, SortName, StateFilter, brief};
 use tenure_core::Prefix;
 
 use super::jobs;
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::output::{Cell, Columns, Row, Style, format_duration, messages};
+use crate::output::{Cell, Columns, Row, Style, messages};
 
 /// Locks in one response.
 const PAGE: usize = 1_000;
@@ -81,7 +81,8 @@ pub(crate) fn run(arguments: LsArgs, global: &Global) -> Result<(), Failure> {
         let out = connection.out();
         let only_busy = out.is_interactive() && state.is_none() && !arguments.all;
         let prefix = arguments.prefix.as_ref().map_or("", Prefix::as_str);
-        let query = LocksQuery { state, sort: Some(sort), ..LocksQuery::default() };
+        let mut query = LocksQuery::default();
+        (query.state, query.sort) = (state, Some(sort));
         let (locks, has_passed_over) = find(&tenure, prefix, query, most, only_busy).await?;
         if out.json {
             return out.json(&locks);
@@ -144,10 +145,7 @@ fn row(view: &LockView, late: Option<JobStateName>) -> Row {
         ("LOCK", Cell::new(view.name.as_str(), Style::Strong)),
         ("STATE", messages::describe_use(view, late).into()),
         ("HOLDER", holder.into()),
-        (
-            "HELD",
-            first.map_or("-".to_owned(), |held| format_duration(held.holder.held_for.get())).into(),
-        ),
+        ("HELD", first.map_or("-".to_owned(), |held| brief(held.holder.held_for.get())).into()),
         ("WAITERS", Cell::new(view.queue_length.to_string(), waited)),
         ("TOKEN", view.latest_token.map_or("-".to_owned(), |token| token.to_string()).into()),
     ]

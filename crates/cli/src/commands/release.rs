@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use clap::Args;
 use futures::future::join_all;
 use tenure::{GrantError, Tenure};
-use tenure_api::{GrantRelease, Released};
+use tenure_api::{Released, brief};
 use tenure_core::{LockName, RequestId};
 
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::lease::{LeaseArgument, raw_calls};
-use crate::output::{self, Cell, Output, Style, format_duration, messages};
+use crate::output::{self, Cell, Output, Style, messages};
 use crate::shared_id::{self, IdArguments};
 
 /// Release a lock
@@ -52,23 +52,23 @@ pub(crate) fn run(arguments: ReleaseArgs, global: &Global) -> Result<(), Failure
             return report_cancellation(&names, results, out);
         }
         let raw = raw_calls(&tenure, name.as_ref());
-        report(&raw.release_with_names(lease.expect("it was read")).await.map_err(failure)?, out)
+        report(&raw.release(lease.expect("it was read")).await.map_err(failure)?, out)
     })
 }
 
-fn report(result: &GrantRelease, out: &Output) -> Result<(), Failure> {
+fn report(result: &Released, out: &Output) -> Result<(), Failure> {
     if !out.quiet && !result.locks.is_empty() {
         let names =
             messages::join_names(BTreeSet::from_iter(result.locks.iter().map(|it| &it.name)));
         output::print_message(&format!("released all locks of this lease: {names}"));
     }
-    match &result.release {
+    match result {
         _ if out.json => out.json(result),
         _ if out.quiet => Ok(()),
         released if !released.released => out.line("there was nothing to release"),
         released => out.cells(&[
             "released, held for".into(),
-            Cell::new(format_duration(released.held_for.get()), Style::Strong),
+            Cell::new(brief(released.held_for.get()), Style::Strong),
         ]),
     }
 }
@@ -89,12 +89,12 @@ fn report_cancellation(
         );
     }
     match (result.cancelled, result.released) {
-        _ if out.json || out.quiet => report(&result.into(), out),
+        _ if out.json || out.quiet => report(&result, out),
         (true, true) => {
             out.line(&output::clean(&format!("request cancelled and lock released ({freed})")))
         }
         (true, false) => out.line("request cancelled"),
-        (false, _) => report(&result.into(), out),
+        (false, _) => report(&result, out),
     }
 }
 
@@ -103,6 +103,9 @@ async fn cancel(tenure: &Tenure, name: &LockName, id: &RequestId) -> Result<Rele
     // The server answers a repeated cancellation as it has answered the first.
     let found = tenure.raw().find(name.clone(), id.clone()).await;
     let has_ended = found.is_err_and(|error| shared_id::has_ended(&error));
-    let result = tenure.raw().release_request(vec![name.clone()], id.clone()).await?;
-    Ok(if has_ended { Released { released: false, cancelled: false, ..result } } else { result })
+    let mut result = tenure.raw().release_request(vec![name.clone()], id.clone()).await?;
+    if has_ended {
+        (result.released, result.cancelled) = (false, false);
+    }
+    Ok(result)
 }

@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use tenure::{BeginError, Tenure, WorkError};
 use tenure_api::{
     BeginRequest, ClaimRequest, CommitRequest, FailRequest, Json, OperationName, ResourceView,
-    ResourcesQuery, Seconds, StatusName, WorkSettled,
+    ResourcesQuery, Seconds, StatusName, WorkSettled, brief,
 };
 use tenure_core::{Note, Reason, SessionHandle, Token, limits};
 
@@ -15,7 +15,7 @@ use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::grant_variables;
-use crate::output::{Cell, Columns, Output, Style, format_duration, json_line};
+use crate::output::{Cell, Columns, Output, Style, json_line};
 
 /// Coordinate changes of external resources: one session at a time
 #[derive(Subcommand, Debug)]
@@ -174,11 +174,13 @@ pub(crate) fn run(arguments: ResourceCommand, global: &Global) -> Result<(), Fai
             }
             ResourceCommand::Begin(wanted) => begin(&tenure, *wanted, session, value, out).await,
             ResourceCommand::Commit(Commit { resource: of, token, .. }) => {
-                let body = CommitRequest { session, token, value };
+                let mut body = CommitRequest::new(token);
+                (body.session, body.value) = (session, value);
                 settled(tenure.raw().commit_work(&of.kind, &of.id, body).await, &of, out)
             }
             ResourceCommand::Fail(Fail { resource: of, token, reason }) => {
-                let body = FailRequest { session, token, reason, value: None };
+                let mut body = FailRequest::new(token, reason);
+                body.session = session;
                 settled(tenure.raw().fail_work(&of.kind, &of.id, body).await, &of, out)
             }
             ResourceCommand::Claim(wanted) => claim(&tenure, wanted, session, out).await,
@@ -205,20 +207,16 @@ async fn begin(
     out: &Output,
 ) -> Result<(), Failure> {
     let ResourceArg { kind, id } = &wanted.resource;
-    let body = BeginRequest {
-        op: match wanted.operation {
-            Operation { create: true, .. } => OperationName::Create,
-            Operation { update: true, .. } => OperationName::Update,
-            Operation { .. } => OperationName::Delete,
-        },
-        session,
-        value,
-        if_revision: wanted.if_revision,
-        wait: wanted.wait.map(|wait| Seconds(wait.min(limits::WAIT_MAX))),
-        hold: None,
-        note: wanted.note,
-        request_id: None,
+    let op = match wanted.operation {
+        Operation { create: true, .. } => OperationName::Create,
+        Operation { update: true, .. } => OperationName::Update,
+        Operation { .. } => OperationName::Delete,
     };
+    let mut body = BeginRequest::new(op);
+    (body.session, body.value) = (session, value);
+    body.if_revision = wanted.if_revision;
+    body.wait = wanted.wait.map(|wait| Seconds(wait.min(limits::WAIT_MAX)));
+    body.note = wanted.note;
     match tenure.raw().begin_work(kind, id, body).await {
         Ok(view) if out.json => out.json(&view),
         Ok(view) => out.line(&view.token.unwrap_or_default().to_string()),
@@ -256,7 +254,8 @@ async fn claim(
     let (mut claimed, mut after) = (Vec::new(), None);
     while claimed.len() < wanted.limit {
         let limit = Some((wanted.limit - claimed.len()).min(limits::PAGE_MAX));
-        let body = ClaimRequest { session, limit, after, request_id: None };
+        let mut body = ClaimRequest::default();
+        (body.session, body.limit, body.after) = (session, limit, after);
         let page = tenure.raw().claim_works(&wanted.kind, body).await;
         let page = page.map_err(|error| lost_failure(error, &wanted.kind))?;
         claimed.extend(page.resources);
@@ -270,7 +269,8 @@ async fn claim(
 
 async fn list(tenure: &Tenure, wanted: List, out: &Output) -> Result<(), Failure> {
     let orphaned = wanted.orphaned.then_some(true);
-    let mut query = ResourcesQuery { status: wanted.status, orphaned, ..ResourcesQuery::default() };
+    let mut query = ResourcesQuery::default();
+    (query.status, query.orphaned) = (wanted.status, orphaned);
     let mut all = Vec::new();
     loop {
         let page = tenure.raw().resources(&wanted.kind, query.clone()).await?;
@@ -322,7 +322,7 @@ fn owner(view: &ResourceView) -> String {
     };
     match view.held_for {
         _ if view.orphaned => format!("{who}, abandoned"),
-        Some(held_for) => format!("{who} for {}", format_duration(held_for.get())),
+        Some(held_for) => format!("{who} for {}", brief(held_for.get())),
         None => who,
     }
 }

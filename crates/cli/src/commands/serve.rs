@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::builder::FalseyValueParser;
 use clap::{ArgAction, Args};
 use serde_json::{Value, json};
+use tenure_api::brief;
 use tenure_server::{ApiKey, Config, ConfigError, Listen, Overrides, StoreText, TlsFiles};
 use tenure_store::StoreUrl;
 use tenure_store::redaction::{HIDDEN, shown_file, without_passwords};
@@ -213,7 +214,8 @@ pub(crate) struct ServeArgs {
         help_heading = "Advanced"
     )]
     epoch: Option<u64>,
-    /// The version of the data format to write. Set it during an upgrade, as docs/operate/upgrading.md describes
+    /// The version of the data format to write, 10 or higher. Set it during an upgrade, as
+    /// docs/operate/upgrading.md describes
     #[arg(
         long,
         value_name = "N",
@@ -362,7 +364,7 @@ fn store_from_environment(data: &Option<PathBuf>) -> Option<String> {
 /// Prints the effective settings as lines for the configuration file, without secrets.
 fn show(config: &Config, out: &Output) -> Result<(), Failure> {
     if out.json {
-        let settings = used(config, output::format_duration);
+        let settings = used(config, brief);
         let object: serde_json::Map<_, _> =
             settings.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
         return out.json(&object);

@@ -2,13 +2,13 @@
 
 use clap::{Args, Subcommand};
 use tenure::{Error, Refusal};
-use tenure_api::{Code, SessionView, SessionsQuery};
+use tenure_api::{Code, SessionView, SessionsQuery, brief};
 use tenure_core::{Reason, SessionId};
 
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
-use crate::output::{Cell, Columns, Output, Row, Style, count, format_duration, messages};
+use crate::output::{Cell, Columns, Output, Row, Style, count, messages};
 
 /// Sessions in one response.
 const PAGE: usize = 1_000;
@@ -88,7 +88,8 @@ pub(crate) fn run(arguments: SessionsCommand, global: &Global) -> Result<(), Fai
 
 async fn list(connection: &Connection, out: &Output) -> Result<(), Failure> {
     let tenure = connection.connect().await?;
-    let mut query = SessionsQuery { limit: Some(PAGE), ..SessionsQuery::default() };
+    let mut query = SessionsQuery::default();
+    query.limit = Some(PAGE);
     let mut sessions: Vec<SessionView> = Vec::new();
     loop {
         let page = tenure.admin().sessions(query.clone()).await?;
@@ -119,25 +120,15 @@ fn row(view: &SessionView) -> Row {
         ("SESSION", Cell::new(view.id.to_string(), Style::Strong)),
         ("NOTE", view.note.as_ref().map_or("-", |note| note.as_str()).into()),
         ("KEY", view.key.as_str().into()),
-        ("IDLE", format_duration(view.idle_for.get()).into()),
-        ("EXPIRES", format_duration(view.expires_in.get()).into()),
-        ("HOLDS", grant_count(view).to_string().into()),
-        ("WAITS", wait_count(view).to_string().into()),
+        ("IDLE", brief(view.idle_for.get()).into()),
+        ("EXPIRES", brief(view.expires_in.get()).into()),
+        ("HOLDS", view.grant_count.to_string().into()),
+        ("WAITS", view.wait_count.to_string().into()),
     ]
 }
 
-/// Servers of earlier versions report no numbers.
-fn grant_count(view: &SessionView) -> usize {
-    view.grant_count.max(view.grants.len())
-}
-
-fn wait_count(view: &SessionView) -> usize {
-    view.wait_count.max(view.waits.len())
-}
-
 fn describe(view: &SessionView, out: &Output) -> Result<(), Failure> {
-    let expires =
-        format!("expires in {} unless kept alive", format_duration(view.expires_in.get()));
+    let expires = format!("expires in {} unless kept alive", brief(view.expires_in.get()));
     out.cells(&[
         Cell::new(view.id.to_string(), Style::Strong),
         view.note.as_ref().map_or("", |note| note.as_str()).into(),
@@ -154,8 +145,8 @@ fn describe(view: &SessionView, out: &Output) -> Result<(), Failure> {
         out.cells(&["waits for".into(), Cell::new(name.as_str(), Style::Strong)])?;
     }
     let left_out = [
-        ("holds", grant_count(view) - view.grants.len()),
-        ("waits for", wait_count(view) - view.waits.len()),
+        ("holds", view.grant_count.saturating_sub(view.grants.len())),
+        ("waits for", view.wait_count.saturating_sub(view.waits.len())),
     ];
     for (verb, more) in left_out.into_iter().filter(|(_, more)| *more > 0) {
         out.cells(&[Cell::new(format!("and {verb} {more} more (tenure ls)"), Style::Faint)])?;

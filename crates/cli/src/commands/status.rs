@@ -5,8 +5,8 @@ use std::time::Duration;
 use clap::Args;
 use serde::Serialize;
 use tenure::config::{DEFAULT_URL, shown};
-use tenure::{Error, Refusal, Tenure};
-use tenure_api::{ClusterStatus, Code, Info, Stats};
+use tenure::{Error, Tenure};
+use tenure_api::{Cluster, Info, Stats, brief};
 use tokio::time::timeout;
 
 use super::cluster::members;
@@ -14,7 +14,7 @@ use super::jobs::summary::JobSummary;
 use crate::arguments::Global;
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::output::{Cell, Output, Style, count, format_duration, join_prefixes};
+use crate::output::{Cell, Output, Style, count, join_prefixes};
 use crate::server_health::{self, NotReady};
 
 /// Show the state of a server: node, durability, readiness, counts, longest queues, jobs
@@ -39,7 +39,7 @@ struct StatusOutput<'a> {
     /// `None` for a key with prefixes, which may not see the counts of all locks.
     stats: Option<&'a Stats>,
     /// Only for a ready node of a cluster.
-    cluster: Option<&'a ClusterStatus>,
+    cluster: Option<&'a Cluster>,
     /// `None` if they could not be read. They do not count for `healthy`.
     jobs: Option<JobSummary>,
 }
@@ -67,10 +67,10 @@ pub(crate) fn run(_: StatusArgs, global: &Global) -> Result<(), Failure> {
         let reason = ready.as_ref().err().map(|no| no.why().to_owned());
         let is_member = info.capabilities.get("cluster") == Some(&true) && stats.is_some();
         let cluster = match ready {
-            Ok(_) if is_member => Some(tenure.admin().cluster_status().await?),
+            Ok(_) if is_member => Some(tenure.admin().cluster().await?),
             _ => None,
         };
-        let jobs = if ready.is_ok() { read_jobs(&tenure).await } else { Ok(None) };
+        let jobs = if ready.is_ok() { read_jobs(&tenure).await.map(Some) } else { Ok(None) };
         let out = connection.out();
         if out.json {
             out.json(&StatusOutput {
@@ -94,13 +94,14 @@ pub(crate) fn run(_: StatusArgs, global: &Global) -> Result<(), Failure> {
     })
 }
 
-fn is_degraded(cluster: Option<&ClusterStatus>) -> bool {
+fn is_degraded(cluster: Option<&Cluster>) -> bool {
     cluster.is_some_and(|cluster| !members::problems(cluster).is_empty())
 }
 
 /// Unlike a node that is down or behind, one that is too old does not recover by itself.
-fn check_versions(status: &ClusterStatus) -> Result<(), Failure> {
-    let too_old = status.versions.iter().map(|node| node.id).find(|id| status.is_too_old(*id));
+fn check_versions(cluster: &Cluster) -> Result<(), Failure> {
+    let too_old =
+        cluster.versions.iter().flatten().map(|node| node.id).find(|id| cluster.is_too_old(*id));
     let Some(id) = too_old else { return Ok(()) };
     let why =
         format!("node {id} is too old for the cluster (install a newer version of Tenure there)");
@@ -144,14 +145,11 @@ async fn fetch(tenure: &Tenure) -> Result<(Info, Option<Stats>), Error> {
     Ok((info, Some(tenure.admin().stats().await?)))
 }
 
-/// `None`: the server or its format version has no jobs. An error does not change the exit status.
-async fn read_jobs(tenure: &Tenure) -> Result<Option<JobSummary>, String> {
+/// An error does not change the exit status.
+async fn read_jobs(tenure: &Tenure) -> Result<JobSummary, String> {
     match timeout(JOBS_TIMEOUT, JobSummary::read(tenure.admin())).await {
-        Ok(Err(
-            Error::NotSupported { .. } | Error::Refused(Refusal { code: Code::NotFound, .. }),
-        )) => Ok(None),
-        Ok(read) => read.map(Some).map_err(|error| error.to_string()),
-        Err(_) => Err(format!("no response in {}", format_duration(JOBS_TIMEOUT))),
+        Ok(read) => read.map_err(|error| error.to_string()),
+        Err(_) => Err(format!("no response in {}", brief(JOBS_TIMEOUT))),
     }
 }
 
@@ -159,7 +157,7 @@ fn show(
     url: &str,
     info: &Info,
     stats: Option<&Stats>,
-    cluster: Option<&ClusterStatus>,
+    cluster: Option<&Cluster>,
     not_ready: Option<&str>,
     out: &Output,
 ) -> Result<(), Failure> {
@@ -209,7 +207,7 @@ fn counts(stats: &Stats) -> Vec<(&'static str, String)> {
             format!(
                 "{}, longest {}",
                 count(stats.waiters, "request"),
-                format_duration(stats.oldest_wait.get())
+                brief(stats.oldest_wait.get())
             ),
         ),
         ("sessions", stats.sessions.to_string()),

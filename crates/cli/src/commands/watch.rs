@@ -47,11 +47,8 @@ pub(crate) fn run(arguments: WatchArgs, global: &Global) -> Result<(), Failure> 
 
 /// Prints the locks that are held now.
 async fn show_holders(tenure: &Tenure, prefix: &str, out: &Output) -> Result<(), Failure> {
-    let query = LocksQuery {
-        state: Some(StateFilter::Held),
-        limit: Some(HOLDERS_SHOWN_MAX),
-        ..LocksQuery::default()
-    };
+    let mut query = LocksQuery::default();
+    (query.state, query.limit) = (Some(StateFilter::Held), Some(HOLDERS_SHOWN_MAX));
     let held = tenure.list(prefix, query).await?;
     let now = Cell::new(local_time::format(SystemTime::now()), Style::Faint);
     for view in &held.locks {

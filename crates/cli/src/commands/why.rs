@@ -5,19 +5,18 @@ mod chain;
 
 use clap::Args;
 use serde::Serialize;
-use tenure::{Error, Refusal, Tenure};
 use tenure_api::{
-    Code, HistoryView, Incident, IncidentsQuery, JobStateName, KindName, LockDetails, Timestamp,
-    WaitChain, Waiter,
+    HistoryView, Incident, IncidentsQuery, JobStateName, KindName, LockView, Timestamp, WaitChain,
+    Waiter, brief,
 };
-use tenure_core::{KeyName, LockName, PoolRequest};
+use tenure_core::{LockName, PoolRequest};
 
 use super::{incidents, jobs, who};
 use crate::arguments::{self, Global};
 use crate::connection::Connection;
 use crate::failure::Failure;
 use crate::local_time;
-use crate::output::{Cell, Columns, Output, Row, Style, format_duration, messages};
+use crate::output::{Cell, Columns, Output, Row, Style, messages};
 
 const QUEUE: Columns<'_> = Columns {
     piped: &["", "WAITER", "MODE", "WAITED", "GIVES UP IN", "EXPECTED IN"],
@@ -47,8 +46,8 @@ pub(crate) struct WhyArgs {
 #[derive(Serialize)]
 struct Explanation {
     #[serde(flatten)]
-    lock: LockDetails,
-    chain: Option<WaitChain>,
+    lock: LockView,
+    chain: WaitChain,
     incidents: Vec<Incident>,
 }
 
@@ -56,38 +55,29 @@ struct Explanation {
 pub(crate) fn run(arguments: WhyArgs, global: &Global) -> Result<(), Failure> {
     Connection::new(global)?.run(async |connection| {
         let tenure = connection.connect().await?;
-        let mut lock = tenure.lock_details(arguments.name.clone()).await?;
-        lock.view.history.truncate(arguments.history);
-        let (chain, out) = (read_chain(&tenure, arguments.name).await?, connection.out());
+        let mut lock = tenure.why(arguments.name.clone()).await?;
+        lock.history.truncate(arguments.history);
+        let (chain, out) = (tenure.wait_chain(arguments.name).await?, connection.out());
         let mut query = IncidentsQuery::default();
-        query.name = Some(lock.view.name.clone());
+        query.name = Some(lock.name.clone());
         // Programs may parse piped text, so that has no incidents.
         let limit = if out.json || out.is_interactive() { arguments.history } else { 0 };
-        let incidents = incidents::read(&tenure, query, limit).await?.unwrap_or_default().incidents;
+        let incidents = incidents::read(&tenure, query, limit).await?.incidents;
         if out.json {
             return out.json(&Explanation { lock, chain, incidents });
         }
-        let (view, name) = (&lock.view, &lock.view.name);
-        let late = jobs::read_late(&tenure, name.as_str(), std::slice::from_ref(view), out).await?;
-        show(&lock, late.get(name.as_str()).copied(), out)?;
+        let name = lock.name.as_str();
+        let late = jobs::read_late(&tenure, name, std::slice::from_ref(&lock), out).await?;
+        show(&lock, late.get(name).copied(), out)?;
         if out.is_interactive() {
-            bars::show(view, out)?;
+            bars::show(&lock, out)?;
         }
         incidents::show_section("INCIDENTS", &incidents, out)?;
-        chain.map_or(Ok(()), |chain| chain::show(&chain, out))
+        chain::show(&chain, out)
     })
 }
 
-/// `None`: the server is of an earlier version.
-async fn read_chain(tenure: &Tenure, name: LockName) -> Result<Option<WaitChain>, Failure> {
-    match tenure.wait_chain(name).await {
-        Err(Error::Refused(Refusal { code: Code::NotFound, .. })) => Ok(None),
-        chain => Ok(Some(chain?)),
-    }
-}
-
-fn show(lock: &LockDetails, late: Option<JobStateName>, out: &Output) -> Result<(), Failure> {
-    let view = &lock.view;
+fn show(view: &LockView, late: Option<JobStateName>, out: &Output) -> Result<(), Failure> {
     let kind = match view.kind {
         KindName::Semaphore => format!("semaphore of {}", view.permits.get()),
         _ => "plain lock".to_owned(),
@@ -123,7 +113,7 @@ fn show(lock: &LockDetails, late: Option<JobStateName>, out: &Output) -> Result<
     }
     if !view.history.is_empty() {
         out.line("")?;
-        let rows: Vec<_> = view.history.iter().map(|it| past(it, lock.key_of(it), out)).collect();
+        let rows: Vec<_> = view.history.iter().map(|it| past(it, out)).collect();
         out.list(HISTORY, &rows)?;
     }
     Ok(())
@@ -131,9 +121,9 @@ fn show(lock: &LockDetails, late: Option<JobStateName>, out: &Output) -> Result<
 
 fn waiter(waiter: &Waiter, is_overdue: bool) -> Row {
     let gives_up =
-        if waiter.unlimited { "never".to_owned() } else { format_duration(waiter.wait_left.get()) };
+        if waiter.unlimited { "never".to_owned() } else { brief(waiter.wait_left.get()) };
     let expected = match waiter.expected_in {
-        Some(left) => format_duration(left.get()).into(),
+        Some(left) => brief(left.get()).into(),
         None if waiter.standby => "standby".into(),
         None if PoolRequest::of(&waiter.owner).is_some() => "in a pool".into(),
         None if is_overdue => Cell::new("overdue", Style::Alert),
@@ -150,13 +140,13 @@ fn waiter(waiter: &Waiter, is_overdue: bool) -> Row {
             messages::describe_mode(waiter.mode, waiter.permits.map(|p| p.get()), waiter.weight)
                 .into(),
         ),
-        ("WAITED", format_duration(waiter.waited.get()).into()),
+        ("WAITED", brief(waiter.waited.get()).into()),
         ("GIVES UP IN", gives_up.into()),
         ("EXPECTED IN", expected),
     ]
 }
 
-fn past(past: &HistoryView, key: Option<&KeyName>, out: &Output) -> Row {
+fn past(past: &HistoryView, out: &Output) -> Row {
     let by = past.by.as_ref().map_or(String::new(), |by| format!(" by {by}"));
     let why = past.why.as_ref().map_or(String::new(), |why| format!(": {why}"));
     let style = if bars::is_incident(past) { Style::Alert } else { Style::Plain };
@@ -169,11 +159,11 @@ fn past(past: &HistoryView, key: Option<&KeyName>, out: &Output) -> Row {
     vec![
         ("PAST", messages::holder_name(past.note.as_ref(), &past.owner).into()),
         ("TOKEN", past.token.map_or("-".to_owned(), |token| token.to_string()).into()),
-        ("WAITED", format_duration(past.waited.get()).into()),
-        ("HELD", past.token.map_or("-".to_owned(), |_| format_duration(past.held.get())).into()),
+        ("WAITED", brief(past.waited.get()).into()),
+        ("HELD", past.token.map_or("-".to_owned(), |_| brief(past.held.get())).into()),
         ("ENDED", Cell::new(format!("{ended}{by}{why}"), style)),
-        ("KEY", key.map_or("-", KeyName::as_str).into()),
+        ("KEY", past.key.as_ref().map_or("-", |key| key.as_str()).into()),
         ("AT", at.into()),
-        ("AGO", format_duration(past.ended_ago.get()).into()),
+        ("AGO", brief(past.ended_ago.get()).into()),
     ]
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 use tenure::{Held, LossReason};
 use tenure_api::{
     EndedName, HistoryView, Holder, JobStateName, LockView, Mode, PurposeName, Run, RunOutcome,
+    brief,
 };
 use tenure_core::{Note, Owner};
 
-use crate::output::{clean, count, format_duration, ordinal};
+use crate::output::{clean, count, ordinal};
 
 /// Several names as a list.
 pub(crate) fn join_names<T: std::fmt::Display>(names: impl IntoIterator<Item = T>) -> String {
@@ -53,11 +54,11 @@ fn held_by(holders: &[Holder], held: &Held) -> String {
         }
         return format!(
             "unavailable for another {} (interval or lock delay)",
-            format_duration(held.opens_in)
+            brief(held.opens_in)
         );
     };
     let by = holder_name(first.note.as_ref(), &first.owner);
-    let held_for = format_duration(first.held_for.get());
+    let held_for = brief(first.held_for.get());
     match holders.len() - 1 {
         0 => format!("held by {by} for {held_for}"),
         more => format!("held by {by} for {held_for} and {}", count(more, "other")),
@@ -88,16 +89,15 @@ pub(crate) fn describe_holders(view: &LockView) -> String {
             Duration::ZERO => "free".to_owned(),
             // Plain requests do not wait for a job.
             due_in if view.purpose == Some(PurposeName::Job) => {
-                format!("not held; its job is due in {}", format_duration(due_in))
+                format!("not held; its job is due in {}", brief(due_in))
             }
-            opens_in => format!(
-                "unavailable for another {} (interval or lock delay)",
-                format_duration(opens_in)
-            ),
+            opens_in => {
+                format!("unavailable for another {} (interval or lock delay)", brief(opens_in))
+            }
         };
     };
     let by = holder_name(first.holder.note.as_ref(), &first.holder.owner);
-    let held_for = format_duration(first.holder.held_for.get());
+    let held_for = brief(first.holder.held_for.get());
     match view.holders.len() - 1 {
         0 => format!("held by {by} for {held_for}"),
         more => format!("held by {by} for {held_for} and {}", count(more, "other")),
@@ -107,16 +107,16 @@ pub(crate) fn describe_holders(view: &LockView) -> String {
 /// The state of a lock: `held for 2m10s`, `unavailable for 21h35m`, `free`.
 fn describe_state(view: &LockView) -> String {
     match (view.holders.first(), view.opens_in.get()) {
-        (Some(first), _) => format!("held for {}", format_duration(first.holder.held_for.get())),
+        (Some(first), _) => format!("held for {}", brief(first.holder.held_for.get())),
         (None, Duration::ZERO) => "free".to_owned(),
-        (None, opens_in) => format!("unavailable for {}", format_duration(opens_in)),
+        (None, opens_in) => format!("unavailable for {}", brief(opens_in)),
     }
 }
 
 /// Like [`describe_state`], with the words of elections and jobs: `leader, 2 on standby`, `failed (3), due in 21h35m`.
 /// `late` is the state of a job that is overdue or hung.
 pub(crate) fn describe_use(view: &LockView, late: Option<JobStateName>) -> String {
-    let held_for = view.holders.first().map(|first| format_duration(first.holder.held_for.get()));
+    let held_for = view.holders.first().map(|first| brief(first.holder.held_for.get()));
     match (view.purpose, held_for, &view.last_run) {
         (Some(PurposeName::Election), Some(_), _) => {
             format!("leader, {} on standby", view.standby.unwrap_or(0))
@@ -133,7 +133,7 @@ pub(crate) fn describe_use(view: &LockView, late: Option<JobStateName>) -> Strin
         (Some(PurposeName::Job), Some(held_for), _) => format!("running for {held_for}"),
         (Some(PurposeName::Job), None, Some(last)) => match view.opens_in.get() {
             Duration::ZERO => format!("{}, due", describe_end(last)),
-            due_in => format!("{}, due in {}", describe_end(last), format_duration(due_in)),
+            due_in => format!("{}, due in {}", describe_end(last), brief(due_in)),
         },
         _ => describe_state(view),
     }
@@ -168,28 +168,20 @@ pub(crate) fn have_different_values<T: PartialEq>(mut all: impl Iterator<Item = 
 /// What an operator requests of a holder: `within 30s by ops-key: "host goes down"`.
 pub(crate) fn describe_recall(within: Duration, by: Option<&str>, reason: &str) -> String {
     let by = by.map(|by| format!(" by {}", clean(by))).unwrap_or_default();
-    format!("within {}{by}: \"{}\"", format_duration(within), clean(reason))
+    format!("within {}{by}: \"{}\"", brief(within), clean(reason))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use std::time::Duration;
-    use tenure_api::Seconds;
-    use tenure_core::Token;
 
     fn holder(note: &str) -> Holder {
-        Holder {
-            token: Token::new(7),
-            mode: Some(Mode::Exclusive),
-            permits: None,
-            weight: None,
-            owner: Owner::new("o-1").unwrap(),
-            session: None,
-            note: Note::new(note).ok(),
-            held_for: Seconds(Duration::from_secs(130)),
-            expires_in: Seconds(Duration::from_secs(5)),
-        }
+        let holder = serde_json::json!({
+            "token": 7, "mode": "exclusive", "owner": "o-1", "note": Note::new(note).ok(),
+            "held_for": 130, "expires_in": 5,
+        });
+        serde_json::from_value(holder).unwrap()
     }
 
     #[test]

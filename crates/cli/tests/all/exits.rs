@@ -147,6 +147,7 @@ fn missing_key_is_explained_with_variables_and_not_with_a_header() {
         let mut command = server.tenure(line);
         let done = run(command.env_remove("TENURE_API_KEY_FILE").current_dir(elsewhere.path()));
         assert!(done.stderr.contains("no API key (set TENURE_API_KEY_FILE"), "{}", done.stderr);
+        assert!(done.stderr.contains("TENURE_DATA"), "{}", done.stderr);
         assert!(!done.stderr.contains("Authorization"), "{}", done.stderr);
     }
 }

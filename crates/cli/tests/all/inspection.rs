@@ -120,28 +120,29 @@ fn jobs_are_listed_with_the_end_of_their_last_run() {
 }
 
 #[test]
-fn break_does_not_say_that_nothing_changed_at_a_server_that_cannot_report_it() {
+fn server_without_a_route_is_reported_as_too_old() {
     let server = Server::start();
-    // One body for both routes, as a server of 2237261f has them.
-    let mut body = server.json(&["status"])["server"].take();
-    body.as_object_mut().unwrap().remove("changes_since").unwrap();
-    (body["broken"], body["next_granted"]) = (0.into(), false.into());
-    let (body, listener) = (body.to_string(), TcpListener::bind("127.0.0.1:0").unwrap());
-    let url = format!("http://{}", listener.local_addr().unwrap());
-    let response = format!(
-        "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: {}\r\n\r\n{body}",
-        body.len()
-    );
+    let info = server.json(&["status"])["server"].to_string();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("--url=http://{}", listener.local_addr().unwrap());
     std::thread::spawn(move || {
+        let missing =
+            r#"{"type":"urn:tenure:not_found","title":"t","status":404,"code":"not_found"}"#;
         for stream in listener.incoming().flatten() {
             let mut lines = BufReader::new(&stream).lines().map_while(Result::ok);
-            lines.next();
-            let _ = (&stream).write_all(response.as_bytes());
+            let is_info = lines.next().is_some_and(|line| line.starts_with("GET /v1 "));
+            let (status, body) =
+                if is_info { ("200 OK", &*info) } else { ("404 Not Found", missing) };
+            let head = format!("HTTP/1.1 {status}\r\nconnection: close");
+            let _ = write!(&stream, "{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
             lines.for_each(drop);
         }
     });
-    let printed = server.stdout_of(&["break", "a", "--any", "--reason", "again", "--url", &url]);
-    assert_eq!(printed.trim(), "a: it was not held; any delay has ended");
+    for line in ["incidents", "jobs", "once a --every=1h -- true", "schedule a 1h -- true"] {
+        let done = run(server.tenure([&url]).args(line.split(' ')));
+        let text = "tenure: the server is too old for this client (upgrade the servers first)\n";
+        assert_eq!((done.code, done.stderr.as_str()), (64, text), "{line}");
+    }
 }
 
 #[test]

@@ -105,6 +105,4 @@ fn status_shows_the_jobs_of_the_key_and_succeeds() {
     let key = server.stdout_of(&["keys", "add", "ci", "--role=read", "--prefix=ci/"]);
     let own = run(server.tenure(["status"]).env("TENURE_API_KEY", key.trim())).stdout;
     assert!(own.ends_with("1 ok, 1 failed\nfailed       ci/b\n"), "{own}");
-    let earlier = Server::start_over_with("memory:", &["--format-version", "5"]);
-    assert!(!earlier.stdout_of(&["status"]).contains("\njobs"));
 }

@@ -217,16 +217,12 @@ fn due_start_gets_a_busy_lock_in_the_order_of_the_queue() {
 
 #[test]
 fn start_is_skipped_with_a_warning_at_the_end_of_its_wait() {
-    for format in ["8", "9"] {
-        let server = Server::start_over_with("memory:", &["--format-version", format]);
-        server.json(&["acquire", "report", "--ttl", "1h"]);
-        for wait in ["0", "300ms"] {
-            let flags =
-                [&RARELY[..], &["-q", "-E", "7", "--wait", wait, "--overdue-after", "1h"]].concat();
-            let done = run(&mut once(&server, &flags, "true"));
-            assert!(done.code == 7 && done.stderr.contains("--wait"), "{format}: {}", done.stderr);
-            assert_eq!(done.stderr.contains("--overdue-after is ignored"), format == "8");
-        }
+    let server = Server::start_over("memory:");
+    server.json(&["acquire", "report", "--ttl", "1h"]);
+    for wait in ["0", "300ms"] {
+        let flags = [&RARELY[..], &["-q", "-E", "7", "--wait", wait]].concat();
+        let done = run(&mut once(&server, &flags, "true"));
+        assert!(done.code == 7 && done.stderr.contains("--wait"), "{}", done.stderr);
     }
 }
 
@@ -337,16 +333,4 @@ fn grace_is_read_from_its_variable_and_never_fails_the_job() {
         "trap '' TERM; sleep 8; echo done",
     );
     assert_eq!(run(slow.env("TENURE_GRACE", "1m")).stdout, "done\n");
-}
-
-#[test]
-fn server_without_jobs_serves_only_an_interval() {
-    let server = Server::start_over_with("memory:", &["--format-version", "5"]);
-    let start = |()| run(&mut once(&server, &["--every", "1d"], "exit 3")).code;
-    assert_eq!([(); 2].map(start), [3, 0]);
-    assert_eq!(server.json(&["why", "report"])["last_run"]["run"]["exit_status"], 3);
-    for mut command in [once(&server, &RARELY, "true"), server.tenure(["jobs"])] {
-        let done = run(&mut command);
-        assert!(done.code == 64 && done.stderr.contains("format version 6"), "{}", done.stderr);
-    }
 }

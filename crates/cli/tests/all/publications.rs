@@ -126,7 +126,6 @@ fn tables_beside_existing_ones_are_checked() {
 fn subscriber_of_all_tables_is_not_stopped() {
     let source = Database::publishing("ALL TABLES");
     let subscriber = source.add_subscriber();
-    source.assert_reports(LOCK, "tables=1", 64);
     for (arguments, status) in [(LOCK, 64), (GUARD, 77), (MIGRATE, 64)] {
         source.assert_reports(arguments, "", status);
     }

@@ -264,7 +264,7 @@ impl PositionWriter {
     fn call(&self, position: &Cursor) -> PutConsumer {
         PutConsumer {
             consumer: self.name.clone(),
-            body: ConsumerRequest { cursor: position.to_string() },
+            body: ConsumerRequest::new(position.to_string()),
             condition: self.condition,
             request: random::request_id(&*self.client.runtime),
         }

@@ -63,7 +63,8 @@ pub(super) fn leave_session(
         };
         let pending = PendingRequests::new(client.clone(), abandoned.for_each_lock());
         let (lease, ttl) = (grant.secret, Some(Seconds(good_for)));
-        let body = HandOverRequest { lease, session: None, ttl, request_id: Some(request) };
+        let mut body = HandOverRequest::new(lease);
+        (body.ttl, body.request_id) = (ttl, Some(request));
         Ok((while_held(&client, &grant, &HandOver { name, body }).await?, pending))
     })
 }
@@ -80,7 +81,8 @@ pub(super) fn convert(
         let wait = wait.min(limits::WAIT_MAX);
         let wait_end = client.now() + wait;
         let hold = Some(Seconds(wait.min(HOLD_MAX)));
-        let body = ConvertRequest { lease: grant.secret, mode, wait: Some(Seconds(wait)), hold };
+        let mut body = ConvertRequest::new(grant.secret, mode);
+        (body.wait, body.hold) = (Some(Seconds(wait)), hold);
         let mut call = Convert { name, body, token };
         loop {
             let sent = client.now();

@@ -23,7 +23,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_api::{AcquireRequest, Code, Grant, HandOverRequest, Seconds};
+use tenure_api::{AcquireRequest, Grant, HandOverRequest, Seconds};
 use tenure_core::{Lease, LockName, RequestId, limits, marks};
 use tenure_runtime::Moment;
 
@@ -195,9 +195,6 @@ impl Acquisition {
             }
             let has_time = self.wait_left().is_none_or(|left| left >= WAIT_LEFT_MIN);
             match failure.denial() {
-                _ if is_under_unknown(&failure) && self.body.under.is_some() => {
-                    self.body.under = None
-                }
                 _ if self.body.request_id.is_some() => return Err(failure),
                 // The request or its session has ended, so this ID can never be granted. Begin again with a new one.
                 Some(Denied::Finished(..) | Denied::SessionEnded(_)) if new_ids < NEW_IDS_MAX => {
@@ -287,14 +284,13 @@ impl Acquisition {
             Lifetime::Interim => Some(marks::INTERIM),
             _ => Some("o"),
         };
-        let body = self.body.clone();
-        AcquireRequest {
-            session: session.map(|session| session.handle).or(body.session),
-            owner: body.owner.or_else(|| label.map(|label| self.client.names.owner(label))),
-            wait: Some(Seconds(self.wait_left().unwrap_or(limits::WAIT_MAX).min(limits::WAIT_MAX))),
-            request_id: Some(request),
-            ..body
-        }
+        let mut body = self.body.clone();
+        body.session = session.map(|session| session.handle).or(body.session);
+        body.owner = body.owner.or_else(|| label.map(|label| self.client.names.owner(label)));
+        body.wait =
+            Some(Seconds(self.wait_left().unwrap_or(limits::WAIT_MAX).min(limits::WAIT_MAX)));
+        body.request_id = Some(request);
+        body
     }
 
     fn wait_left(&self) -> Option<Duration> {
@@ -316,12 +312,6 @@ fn lock_names(body: &AcquireRequest) -> impl Iterator<Item = &LockName> {
 /// A request that is not re-entrant itself can still be the first level of a later one.
 fn reentrant_key(body: &AcquireRequest) -> Option<ReentrantKey> {
     body.owner.clone().zip(body.name.clone())
-}
-
-/// Whether the server is too old to know the field `under`, which names outer locks for deadlock detection.
-fn is_under_unknown(failure: &Failure) -> bool {
-    let Failure::Refused(refusal) = failure else { return false };
-    refusal.code == Code::BadRequest && refusal.field.as_deref() == Some("under")
 }
 
 /// Takes a grant over from another process. `names`: all its locks, the one to name in the request first.
@@ -353,12 +343,10 @@ pub(super) fn take_over_with(
             let pending = PendingRequests::new(client.clone(), to_cancel);
             let AbandonedRequest { request, give_up_at, .. } = abandoned;
             let id = callers_id.clone().unwrap_or(request);
-            let body = HandOverRequest {
-                lease,
-                session: give_up_at.session().map(|session| session.handle),
-                ttl: if let Lifetime::Raw(ttl) = lifetime { ttl.map(Seconds) } else { None },
-                request_id: Some(id.clone()),
-            };
+            let mut body = HandOverRequest::new(lease);
+            body.session = give_up_at.session().map(|session| session.handle);
+            body.ttl = if let Lifetime::Raw(ttl) = lifetime { ttl.map(Seconds) } else { None };
+            body.request_id = Some(id.clone());
             let call = HandOver { name: names[0].clone(), body };
             let mut state = RetryState::new(client.now(), wait, client.options.retry);
             state.may_leave_parts = names.len() > 1;

@@ -24,6 +24,9 @@ pub(crate) type Shorten<'a> = &'a dyn Fn(&mut LockName);
 pub(crate) trait Call: Clone + Send + Sync + 'static {
     type Answer: Send + 'static;
 
+    /// Whether a server that has the route never responds with "not found".
+    const IS_ALWAYS_FOUND: bool = false;
+
     fn kind(&self) -> CallKind;
 
     #[cfg(feature = "remote")]
@@ -65,7 +68,7 @@ pub(crate) trait Call: Clone + Send + Sync + 'static {
 }
 
 /// Declares calls. Each has its fields, the type of its answer, its [`CallKind`], its HTTP request, and what a backend
-/// in this process does. Further methods of [`Call`] follow in braces.
+/// in this process does. Further items of [`Call`] follow in braces.
 macro_rules! calls {
     ($(
         $(#[$doc:meta])* $name:ident $fields:tt -> $answer:ty, |$call:ident, $backend:ident| $kind:expr,

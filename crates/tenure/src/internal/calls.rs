@@ -91,12 +91,9 @@ calls! {
     };
 
     /// With a note, it does not go to several servers: a late copy would bring an old note back.
-    Renew(RenewRequest) -> GrantRenewal, |c, b| if c.0.note.is_some() { Repeatable } else { Renewal },
+    Renew(RenewRequest) -> Renewed, |c, b| if c.0.note.is_some() { Repeatable } else { Renewal },
     HttpCall::post("/v1/renew", &c.0), b.service.renew(&b.identity, c.0), {
-        fn shorten(GrantRenewal { renewed, .. }: &mut GrantRenewal, shorten: Shorten<'_>) {
-            let several = renewed.locks.iter_mut().flatten().map(|lock| &mut lock.name);
-            renewed.name.iter_mut().chain(several).for_each(shorten);
-        }
+        answers_with_locks!();
         fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
             self.0.name.iter_mut().try_for_each(rename)
         }
@@ -104,51 +101,45 @@ calls! {
 
     /// Releases a grant, or cancels a request.
     Release(ReleaseRequest) -> Released, |c, b| Ending,
-    HttpCall::post("/v1/release", &c.0), b.service.release(&b.identity, c.0).map_ok(|it| it.release), {
+    HttpCall::post("/v1/release", &c.0), b.service.release(&b.identity, c.0), {
         fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
             self.0.name.iter_mut().chain(&mut self.0.names).try_for_each(rename)
         }
-        /// Over a database, a lock remembers only its last grants.
-        fn earlier_success(failure: &Failure) -> Option<Released> {
-            let released = Released { released: true, cancelled: false, depth: None, held_for: Seconds::default() };
-            matches!(failure.denial(), Some(Denied::Lost(LossReason::Unknown))).then_some(released)
-        }
-    };
-
-    /// Like [`Release`], for a caller that wants the names of the locks.
-    ReleaseWithNames(Release) -> GrantRelease, |c, b| Ending,
-    HttpCall::post("/v1/release", &c.0.0), b.service.release(&b.identity, c.0.0), {
-        fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
-            self.0.rename(rename)
-        }
-        fn shorten(answer: &mut GrantRelease, shorten: Shorten<'_>) {
+        fn shorten(answer: &mut Released, shorten: Shorten<'_>) {
             answer.locks.iter_mut().map(|lock| &mut lock.name).for_each(shorten);
         }
-        fn earlier_success(failure: &Failure) -> Option<GrantRelease> {
-            Release::earlier_success(failure).map(GrantRelease::from)
+        /// Over a database, a lock remembers only its last grants.
+        fn earlier_success(failure: &Failure) -> Option<Released> {
+            let released = Released::builder().released(true).cancelled(false).depth(None).held_for(Seconds::default());
+            let is_forgotten = matches!(failure.denial(), Some(Denied::Lost(LossReason::Unknown)));
+            is_forgotten.then(|| released.locks(Vec::new()).build())
         }
     };
 
     ReleaseInSession { session: SessionHandle, requests: Vec<ReleaseRequest>, is_superseded: bool } -> ReleaseResults, |c, b| Ending,
     HttpCall::post(format!("/v1/sessions/{}/release", c.session.id), &c.body()),
     b.service.release_each(&b.identity, c.session, c.requests.into_iter().map(Ok), c.is_superseded), {
+        const IS_ALWAYS_FOUND: bool = true;
         fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
             self.requests.iter_mut().flat_map(|it| it.name.iter_mut().chain(&mut it.names)).try_for_each(rename)
         }
     };
 
-    OpenSession(OpenSessionRequest) -> SessionStart, |c, b| Repeatable,
-    HttpCall::post("/v1/sessions", &c.0), b.service.start_session(&b.identity, c.0);
+    OpenSession(OpenSessionRequest) -> SessionOpened, |c, b| Repeatable,
+    HttpCall::post("/v1/sessions", &c.0), b.service.open_session(&b.identity, c.0);
 
     /// The names in its requests and results have the prefix of the URL.
     AcquireInSession { id: SessionId, body: SessionAcquireRequest, is_independent: bool } -> AcquireResults, |c, b| Repeatable,
     HttpCall::post(format!("/v1/sessions/{}/acquire", c.id), &c.body).independent(c.is_independent),
-    b.service.acquire_in_session(&b.identity, c.body);
+    b.service.acquire_in_session(&b.identity, c.body), {
+        const IS_ALWAYS_FOUND: bool = true;
+    };
 
     /// The names in `granted` and `changed` keep the prefix of the URL.
     WaitInSession { id: SessionId, body: SessionWaitRequest, hold: Duration } -> SessionUpdates,
     |c, b| CallKind::SessionWait,
     HttpCall::post(format!("/v1/sessions/{}/wait", c.id), &c.body), b.service.wait_in_session(&b.identity, c.body), {
+        const IS_ALWAYS_FOUND: bool = true;
         fn hold(&self) -> Duration { self.hold }
         fn shorten(updates: &mut SessionUpdates, shorten: Shorten<'_>) {
             updates.lost.iter_mut().map(|lost| &mut lost.name).for_each(shorten);
@@ -156,10 +147,10 @@ calls! {
         }
     };
 
-    KeepAlive(SessionHandle) -> SessionRenewal, |c, b| Renewal,
-    HttpCall::post(format!("/v1/sessions/{}/keepalive", c.0.id), &KeepAliveRequest { session: Some(c.0) }),
+    KeepAlive(SessionHandle) -> KeptAlive, |c, b| Renewal,
+    HttpCall::post(format!("/v1/sessions/{}/keepalive", c.0.id), &c.body()),
     b.service.keep_alive(&b.identity, c.0), {
-        fn shorten(SessionRenewal { kept, .. }: &mut SessionRenewal, shorten: Shorten<'_>) {
+        fn shorten(kept: &mut KeptAlive, shorten: Shorten<'_>) {
             kept.lost.iter_mut().map(|lost| &mut lost.name).for_each(shorten);
             kept.recalled.iter_mut().map(|recalled| &mut recalled.name).for_each(shorten);
         }
@@ -167,7 +158,9 @@ calls! {
 
     /// Its names have the prefix of the URL already.
     Compare { id: SessionId, body: CompareRequest } -> Comparison, |c, b| CallKind::Comparison,
-    HttpCall::post(format!("/v1/sessions/{}/compare", c.id), &c.body), b.service.compare(&b.identity, c.body);
+    HttpCall::post(format!("/v1/sessions/{}/compare", c.id), &c.body), b.service.compare(&b.identity, c.body), {
+        const IS_ALWAYS_FOUND: bool = true;
+    };
 
     EndSession { id: SessionId, body: EndSessionRequest } -> SessionEnded, |c, b| Ending,
     HttpCall::post(format!("/v1/sessions/{}/end", c.id), &c.body), b.service.end_session(&b.identity, c.id, c.body);
@@ -180,21 +173,23 @@ calls! {
 
     Find { name: LockName, body: FindRequest } -> Grant, |c, b| Read,
     HttpCall::post(paths::lock(&c.name, "/find"), &c.body), b.service.find(&b.identity, c.name, c.body), {
+        const IS_ALWAYS_FOUND: bool = true;
         names_one_lock!(name);
         answers_with_locks!();
     };
 
-    GetLock(LockName) -> LockDetails, |c, b| Read,
+    GetLock(LockName) -> LockView, |c, b| Read,
     HttpCall::get(paths::lock(&c.0, "")), b.service.lock(&c.0), {
         names_one_lock!(0);
-        fn shorten(lock: &mut LockDetails, shorten: Shorten<'_>) {
-            shorten(&mut lock.view.name);
+        fn shorten(lock: &mut LockView, shorten: Shorten<'_>) {
+            shorten(&mut lock.name);
         }
     };
 
     /// The query's prefix includes that of the URL.
     ListIncidents(IncidentsQuery) -> Incidents, |c, b| Read,
     HttpCall::get(paths::query("/v1/incidents", &c.0)), b.service.incidents(&b.identity, c.0), {
+        const IS_ALWAYS_FOUND: bool = true;
         fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
             self.0.name.iter_mut().try_for_each(rename)
         }
@@ -208,6 +203,7 @@ calls! {
 
     GetWaitChain(LockName) -> WaitChain, |c, b| Read,
     HttpCall::get(paths::wait_chain(&c.0)), b.service.wait_chain(&b.identity, &c.0), {
+        const IS_ALWAYS_FOUND: bool = true;
         names_one_lock!(0);
         fn shorten(chain: &mut WaitChain, shorten: Shorten<'_>) {
             chain.steps.iter_mut().map(|step| &mut step.lock).for_each(shorten);
@@ -251,12 +247,14 @@ fn shorten_job(job: &mut JobView, shorten: Shorten<'_>) {
 calls! {
     PlanJob { name: LockName, body: PlanJobRequest } -> JobPlan, |c, b| Read,
     HttpCall::post(paths::job(&c.name, "/plan"), &c.body), async { b.service.plan_job(&b.identity, &c.name, c.body).await }, {
+        const IS_ALWAYS_FOUND: bool = true;
         names_one_lock!(name);
         fn is_download(&self) -> bool { false }
     };
 
     StartJob { name: LockName, body: StartJobRequest } -> JobStart, |c, b| Repeatable,
     HttpCall::post(paths::job(&c.name, "/start"), &c.body), b.service.start_job(&b.identity, c.name, c.body), {
+        const IS_ALWAYS_FOUND: bool = true;
         names_one_lock!(name);
         fn hold(&self) -> Duration {
             self.body.hold.filter(|_| self.body.continuation.is_some()).unwrap_or_default().get()
@@ -272,6 +270,7 @@ calls! {
 
     WaitForJob { name: LockName, body: WaitForJobRequest } -> JobDue, |c, b| Repeatable,
     HttpCall::post(paths::schedule_wait(&c.name), &c.body), b.service.wait_for_job(&b.identity, c.name, c.body), {
+        const IS_ALWAYS_FOUND: bool = true;
         waits!(body);
         names_one_lock!(name);
     };
@@ -289,6 +288,7 @@ calls! {
     /// A repetition could remove the record of a newer run.
     RemoveJob(LockName) -> JobRemoval, |c, b| AtMostOnce,
     HttpCall::delete(paths::job(&c.0, "")), b.service.remove_job(&b.identity, c.0), {
+        const IS_ALWAYS_FOUND: bool = true;
         names_one_lock!(0);
     };
 
@@ -303,6 +303,7 @@ calls! {
     /// The query's prefix includes that of the URL.
     ListJobs(JobsQuery) -> Jobs, |c, b| Read,
     HttpCall::get(paths::query("/v1/jobs", &c.0)), b.service.jobs(&b.identity, c.0), {
+        const IS_ALWAYS_FOUND: bool = true;
         fn rename(&mut self, rename: Rename<'_>) -> Result<(), Refusal> {
             self.0.after.iter_mut().try_for_each(rename)
         }
@@ -325,7 +326,8 @@ calls! {
     } -> RowWritten, |c, b| CallKind::of_write(Some(c.value.as_str())),
     {
         // The topic is not in a header, which would lose spaces at its ends.
-        let query = PutRowQuery { topic: c.topic.clone(), bound: c.session.map(|_| true) };
+        let mut query = PutRowQuery::default();
+(query.topic, query.bound) = (c.topic.clone(), c.session.map(|_| true));
         let put = HttpCall::put(paths::query(&paths::row(&c.name), &query)).json_text(c.value.as_str());
         put.on_condition(c.condition).header("Idempotency-Key", c.request.as_str()).in_session(c.session)
     },
@@ -338,7 +340,7 @@ calls! {
     HttpCall::delete(paths::row(&c.name)).on_condition(c.condition),
     b.service
         .write_row(&b.identity, c.name, c.condition, tenure_core::Put::Nothing, None)
-        .map_ok(|row| RowWritten { revision: row.revision.0 });
+        .map_ok(|row| RowWritten::builder().revision(row.revision.0).build());
 
     GetRow(RowName) -> RowFound, |c, b| Read,
     HttpCall::get(paths::row(&c.0)),
@@ -353,7 +355,7 @@ calls! {
 
     MakeTable(TableName) -> TableMade, |c, b| Repeatable,
     HttpCall::put(format!("/v1/tables/{}", c.0)),
-    b.service.create_table(&b.identity, c.0.clone()).map_ok(|_| TableMade { table: c.0 });
+    b.service.create_table(&b.identity, c.0.clone()).map_ok(|_| TableMade::builder().table(c.0).build());
 
     DropTable(TableName) -> TableDropped, |c, b| Repeatable,
     HttpCall::delete(format!("/v1/tables/{}", c.0)), b.service.drop_table(&b.identity, c.0);
@@ -375,7 +377,7 @@ calls! {
         .header("Idempotency-Key", c.request.as_str()),
     b.service
         .put_consumer(&b.identity, c.consumer, c.condition, c.body, Some(c.request))
-        .map_ok(|row| RowWritten { revision: row.revision.0 });
+        .map_ok(|row| RowWritten::builder().revision(row.revision.0).build());
 
     Publish(Message) -> Published, |c, b| AtMostOnce,
     HttpCall::publish(&c.0), b.publish(c.0);
@@ -456,12 +458,12 @@ calls! {
 
     AddKey(KeyRequest) -> KeySecret, |c, b| AtMostOnce, HttpCall::post("/v1/keys", &c.0), needs_server("keys");
 
-    RotateKey { name: KeyName, body: KeyRotation } -> KeySecret, |c, b| AtMostOnce,
+    RotateKey { name: KeyName, body: RotateRequest } -> KeySecret, |c, b| AtMostOnce,
     HttpCall::post(paths::key(&c.name, "/rotate"), &c.body), needs_server("keys");
 
     RemoveKey(KeyName) -> Done, |c, b| AtMostOnce, HttpCall::delete(paths::key(&c.0, "")), needs_server("keys");
 
-    GetCluster() -> ClusterStatus, |c, b| Read, HttpCall::get("/v1/cluster"), needs_server("cluster");
+    GetCluster() -> Cluster, |c, b| Read, HttpCall::get("/v1/cluster"), needs_server("cluster");
 
     AddMember(AddMemberRequest) -> Cluster, |c, b| AtMostOnce,
     HttpCall::post("/v1/cluster/members", &c.0), needs_server("cluster"), {
@@ -484,6 +486,14 @@ impl ReleaseInSession {
     fn body(&self) -> SessionReleaseRequest {
         let mut body = SessionReleaseRequest::new(self.session, &self.requests);
         body.superseded = self.is_superseded;
+        body
+    }
+}
+
+impl KeepAlive {
+    fn body(&self) -> KeepAliveRequest {
+        let mut body = KeepAliveRequest::default();
+        body.session = Some(self.0);
         body
     }
 }

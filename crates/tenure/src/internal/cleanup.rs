@@ -115,7 +115,8 @@ fn must_repeat(give_up_at: &GiveUpAt, failure: Option<&Failure>, now: Moment) ->
 impl PendingSessionEnd {
     /// Makes one attempt, and returns what has to be repeated.
     async fn end(self, client: &Client) -> Option<CleanupTask> {
-        let body = EndSessionRequest { session: Some(self.session), reason: None };
+        let mut body = EndSessionRequest::default();
+        body.session = Some(self.session);
         let failure = client.send(&EndSession { id: self.session.id, body }).await.err();
         must_repeat(&self.give_up_at, failure.as_ref(), client.now())
             .then_some(CleanupTask::EndSession(self))
@@ -240,11 +241,9 @@ impl AbandonedRequest {
 
     fn release_request(&self) -> ReleaseRequest {
         let session = self.give_up_at.session().map(|session| session.handle);
-        ReleaseRequest {
-            names: self.names.clone(),
-            request_id: Some(self.request.clone()),
-            session,
-            ..ReleaseRequest::default()
-        }
+        let mut request = ReleaseRequest::default();
+        request.names = self.names.clone();
+        (request.request_id, request.session) = (Some(self.request.clone()), session);
+        request
     }
 }

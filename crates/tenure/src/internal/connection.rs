@@ -4,11 +4,11 @@
 use std::time::Duration;
 
 use tenure_api::ChangeFilter;
-use tenure_core::{ListenerEvent, SessionHandle, Topic};
+use tenure_core::{ListenerEvent, Topic};
 
 use super::arrival::Arrival;
 use super::call::Call;
-use super::{Events, Failure, FeedEvent, SessionEvent};
+use super::{Events, Failure, FeedEvent};
 
 /// The way to one backend.
 pub(crate) enum Connection {
@@ -57,19 +57,11 @@ impl Connection {
         }
     }
 
-    /// The events of a session. Nothing is lost when the stream ends, because keep-alives return the same events.
-    pub(crate) async fn session_events(
-        &self,
-        session: SessionHandle,
-    ) -> Result<Events<SessionEvent>, Failure> {
-        match self {
-            #[cfg(feature = "embedded")]
-            Connection::Embedded(embedded) => Ok(embedded.session_events(session.id)),
-            #[cfg(feature = "remote")]
-            Connection::Http(http) => http.session_events(session).await,
-            #[cfg(feature = "simulation")]
-            Connection::Simulated(simulated) => Ok(simulated.session_events(session.id)),
-        }
+    /// The backend, if it is in this process.
+    #[cfg(feature = "embedded")]
+    pub(crate) fn embedded(&self) -> Option<&super::embedded::Embedded> {
+        #[allow(irrefutable_let_patterns, reason = "there may be no other kind")]
+        if let Connection::Embedded(embedded) = self { Some(embedded) } else { None }
     }
 
     /// The wanted changes after a cursor. When the stream ends, continue from the last cursor.
@@ -117,8 +109,7 @@ impl Connection {
     /// Stops a backend in this process.
     pub(crate) async fn stop(&self) {
         #[cfg(feature = "embedded")]
-        #[allow(irrefutable_let_patterns, reason = "there may be no other kind")]
-        if let Connection::Embedded(embedded) = self {
+        if let Some(embedded) = self.embedded() {
             embedded.stop().await;
         }
     }

@@ -57,11 +57,11 @@ impl Embedded {
         }
         let row =
             self.service.write_row(&self.identity, name, condition, put, Some(request)).await?;
-        Ok(RowWritten { revision: row.revision.0 })
+        Ok(RowWritten::builder().revision(row.revision.0).build())
     }
 
     pub(crate) async fn publish(&self, message: Message) -> Result<Published, Error> {
-        Ok(Published { receivers: self.topics().publish(message).await? })
+        Ok(Published::builder().receivers(self.topics().publish(message).await?).build())
     }
 
     pub(crate) fn check_ready(&self) -> Result<Done, Error> {
@@ -75,24 +75,25 @@ impl Embedded {
 
     pub(crate) fn info(&self) -> Info {
         let status = self.service.backend().status();
-        Info {
-            changes_since: Some(self.service.backend().changes_since().into()),
-            key: InfoKey {
-                name: self.identity.name.clone(),
-                roles: vec![RoleName::Read, RoleName::Lock, RoleName::Operator],
-                prefixes: Vec::new(),
-            },
-            name: "embedded".into(),
-            version: env!("CARGO_PKG_VERSION").into(),
-            node: status.node,
-            backend: status.backend().into(),
-            store: status.store.map(str::to_owned),
-            durability: status.durability.as_str().into(),
-            features: Vec::new(),
-            capabilities: status.capabilities(),
-            limits: Default::default(),
-            warnings: status.warnings,
-        }
+        let key = InfoKey::builder()
+            .name(self.identity.name.clone())
+            .roles(vec![RoleName::Read, RoleName::Lock, RoleName::Operator])
+            .prefixes(Vec::new())
+            .build();
+        Info::builder()
+            .changes_since(Some(self.service.backend().changes_since().into()))
+            .key(key)
+            .name("embedded".into())
+            .version(env!("CARGO_PKG_VERSION").into())
+            .node(status.node)
+            .backend(status.backend().into())
+            .store(status.store.map(str::to_owned))
+            .durability(status.durability.as_str().into())
+            .features(Vec::new())
+            .capabilities(status.capabilities())
+            .limits(Default::default())
+            .warnings(status.warnings)
+            .build()
     }
 
     pub(crate) async fn stop(&self) {
@@ -140,9 +141,8 @@ mod tests {
         wait: Duration,
     ) -> Result<ResourceView, Failure> {
         let opened = calls::OpenSession(OpenSessionRequest::default()).execute(program).await?;
-        let (session, wait) = (Some(opened.opened.session), Some(Seconds(wait)));
-        let (value, if_revision, hold, note, request_id) = (None, None, None, None, None);
-        let body = BeginRequest { op, session, value, if_revision, wait, hold, note, request_id };
+        let mut body = BeginRequest::new(op);
+        (body.session, body.wait) = (Some(opened.session), Some(Seconds(wait)));
         let kind = TableName::new("network").expect("it is a kind");
         let name = Name::new(kind, RowKey::new("n1").expect("it is an id")).expect("it is short");
         calls::BeginWork { name, body }.execute(program).await

@@ -132,14 +132,6 @@ impl Failure {
         matches!(self, Failure::Refused(it) if it.limit.as_deref() == Some("sessions"))
     }
 
-    /// Whether the server is too old for the route.
-    pub(crate) fn is_unknown_route(&self) -> bool {
-        matches!(
-            self,
-            Failure::Refused(Refusal { code: Code::NotFound | Code::MethodNotAllowed, .. })
-        )
-    }
-
     /// The text for people who look for the cause of a loss.
     pub(crate) fn cause(&self) -> String {
         match self {

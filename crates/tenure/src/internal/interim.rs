@@ -71,7 +71,9 @@ pub(super) async fn try_before_waiting(
 
 /// The request for the interim grant.
 pub(super) fn in_session(body: &AcquireRequest) -> AcquireRequest {
-    AcquireRequest { ttl: None, request_id: None, ..body.clone() }
+    let mut request = body.clone();
+    (request.ttl, request.request_id) = (None, None);
+    request
 }
 
 /// Gives an interim grant the TTL and the ID of `body`. A failure releases the interim grant.

@@ -3,16 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_api::{AcquireRequest, JobPlan, JobStart, PlanJobRequest, Seconds, StartJobRequest};
-use tenure_core::job::due_after;
-use tenure_core::{LockName, Note};
+use tenure_api::{JobPlan, JobStart, PlanJobRequest, Seconds, StartJobRequest};
+use tenure_core::LockName;
 use tenure_runtime::Moment;
 use tokio::sync::mpsc;
 
-use super::acquire::{Granted, Lifetime, NEW_IDS_MAX, acquire};
+use super::acquire::{Granted, NEW_IDS_MAX};
 use super::calls::{PlanJob, StartJob};
 use super::cleanup::PendingRequests;
-use super::cleanup::run::{Report, RunId, RunSession};
+use super::cleanup::run::{Report, RunSession};
 use super::lease::Validity;
 use super::overdue::OverdueWatch;
 use super::retry::Backoff;
@@ -24,10 +23,6 @@ use crate::error::{Held, Refusal};
 use crate::run_outcome::RunOutcome;
 
 const NO_WAIT: Option<Duration> = Some(Duration::ZERO);
-/// Longest default TTL at a server without jobs, which proposes none.
-const FALLBACK_TTL_MAX: Duration = Duration::from_secs(600);
-const NEEDS_JOBS: &str =
-    "schedules, retries, reruns and hung runs (upgrade all servers to format version 6)";
 const NEEDS_ZONE: &str = "the time zone of this machine has no known name: set `time_zone`, for example to Europe/Berlin";
 /// Shortest time between the requests of a start that waits, in case the server does not hold them.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -37,8 +32,6 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(100);
 pub enum JobNotice {
     /// A common scheduler reads the expression in another way.
     PlanWarning(String),
-    /// The server is too old for an option.
-    IgnoredOption(String),
     /// The zone that applies to the schedule.
     TimeZone(String),
     /// A response to a start.
@@ -67,10 +60,7 @@ impl Start {
     pub(crate) async fn run(mut self) -> Started {
         let (mut backoff, mut watch) = (Backoff::default(), OverdueWatch::default());
         loop {
-            let started = match self.start_job().await {
-                Err(failure) if lacks_jobs(&failure) => self.acquire_with_delay().await,
-                started => started,
-            };
+            let started = self.start_job().await;
             match started.as_ref().err().and_then(Failure::denial) {
                 Some(Denied::SessionEnded(_) | Denied::Finished(..))
                     if backoff.failures() < NEW_IDS_MAX =>
@@ -86,12 +76,14 @@ impl Start {
     }
 
     async fn start_job(&mut self) -> Started {
-        let mut plan = self.plan().await?;
+        let plan = self.plan().await?;
+        let hold = plan.hold.ok_or_else(Failure::server_too_old)?;
         self.choose_zone(&plan)?;
         let mut session = self.open_session(plan.ttl.get()).await?;
-        // In the client's session it polls: a place in the queue would outlast a cancellation.
-        plan.hold = plan.hold.filter(|_| self.client.run_sessions.has(&session.state));
-        self.adapt_to(plan);
+        if let Some(warning) = plan.warning {
+            self.notify(JobNotice::PlanWarning(warning));
+        }
+        self.choose_wait(hold, &session);
         loop {
             let (mut response, sent) = self.send_start(&mut session).await?;
             self.limit_wait(&mut response);
@@ -130,29 +122,17 @@ impl Start {
         Ok(())
     }
 
-    /// Leaves out the fields that the server would reject.
-    fn adapt_to(&mut self, plan: JobPlan) {
-        if let Some(warning) = plan.warning {
-            self.notify(JobNotice::PlanWarning(warning));
-        }
+    /// In the client's session a start polls: a place in the queue would outlast a cancellation.
+    fn choose_wait(&mut self, hold: Seconds, session: &RunSession) {
         self.wait_end = self.wait_end.or(self.body.wait.map(|wait| self.client.now() + wait.get()));
-        self.body.hold = plan.hold.map(|hold| Seconds(hold.get().min(HOLD_MAX)));
-        if plan.hold.is_none() {
-            (self.body.wait, self.body.utc_offsets) = (None, None);
-            self.ignore_overdue_after();
+        if self.client.run_sessions.has(&session.state) {
+            self.body.hold = Some(Seconds(hold.get().min(HOLD_MAX)));
+        } else {
+            (self.body.hold, self.body.wait) = (None, None);
         }
     }
 
-    fn ignore_overdue_after(&mut self) {
-        if self.body.overdue_after.take().is_some() {
-            self.notify(JobNotice::IgnoredOption(format!(
-                "{}: `overdue_after` is ignored (upgrade all servers to format version 9)",
-                self.name
-            )));
-        }
-    }
-
-    /// Applies the caller's `wait` in place of a server that does not know it.
+    /// Applies the caller's `wait` to a start that polls.
     fn limit_wait(&self, response: &mut JobStart) {
         let (Some(end), None, Some(delay)) = (self.wait_end, self.body.wait, response.retry_after)
         else {
@@ -214,11 +194,14 @@ impl Start {
     async fn send_start(&self, session: &mut RunSession) -> Result<(JobStart, Moment), Failure> {
         let number = session.state.requests.add(None);
         let handle = session.state.handle;
-        let request = number.id();
         let mut call = StartJob { name: self.name.clone(), body: self.body.clone() };
-        (call.body.session, call.body.request_id) = (Some(handle), Some(request.clone()));
-        let run = RunId::Start { name: self.name.clone(), session: handle, request };
-        session.report = Some(Report { run, outcome: RunOutcome::NotBegun, number: Some(number) });
+        (call.body.session, call.body.request_id) = (Some(handle), Some(number.id()));
+        session.report = Some(Report {
+            name: self.name.clone(),
+            session: handle,
+            outcome: RunOutcome::NotBegun,
+            number,
+        });
 
         let mut state = self.retry_state(session.state.lease.ttl);
         let (response, sent) = self.client.wait_for_answer(call, &mut state, |_, _| {}).await?;
@@ -257,52 +240,9 @@ impl Start {
             .ok_or_else(|| Failure::unavailable("the server did not respond in time"))?
             .map_err(Denied::SessionEnded)?;
         let pending = PendingRequests::new(client.clone(), Vec::new());
-        let number = session.report.as_ref().and_then(|report| report.number.clone());
+        let number = session.report.as_ref().map(|report| report.number.clone());
         Ok(Granted { answer, validity, session: Some(session.state.clone()), number, pending })
     }
-
-    /// At a server without jobs, a run is a grant that keeps its lock unavailable until the next one is due.
-    async fn acquire_with_delay(&mut self) -> Started {
-        let StartJobRequest {
-            every: Some(every),
-            time_zone: None,
-            retries: None | Some(0),
-            hung_after: None,
-            rerun: None,
-            owner,
-            note,
-            under,
-            ..
-        } = self.body.clone()
-        else {
-            return Err(Failure::NotSupported(NEEDS_JOBS.to_owned()));
-        };
-        self.ignore_overdue_after();
-        let delay = due_after(every.get());
-        let mut session = self.open_session(delay.min(FALLBACK_TTL_MAX)).await?;
-        let (name, at_least) = (Some(self.name.clone()), Some(Seconds(delay)));
-        let body = AcquireRequest {
-            name,
-            at_least,
-            owner,
-            note: note.clone(),
-            under,
-            ..AcquireRequest::default()
-        };
-        let granted =
-            acquire(self.client.clone(), body, Lifetime::Session(session.state.clone()), NO_WAIT)
-                .await?;
-        let note = note.unwrap_or_else(|| Note::cleaned(""));
-        let run =
-            granted.answer.lease.map(|lease| RunId::Grant { name: self.name.clone(), lease, note });
-        let number = granted.number.clone();
-        session.report = run.map(|run| Report { run, outcome: RunOutcome::NotBegun, number });
-        Ok((granted, session))
-    }
-}
-
-fn lacks_jobs(failure: &Failure) -> bool {
-    failure.is_unknown_route() || matches!(failure, Failure::NotSupported(_))
 }
 
 fn skip_reason(response: JobStart) -> Held {

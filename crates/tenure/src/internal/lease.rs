@@ -22,6 +22,8 @@
 
 pub(crate) mod comparison;
 pub(crate) mod keeper;
+#[cfg(feature = "embedded")]
+mod session_events;
 mod session_wait;
 mod shared;
 mod validity;
@@ -29,7 +31,7 @@ mod validity;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use tenure_api::{Comparison, GrantRenewal, LostEvent, OpenRequest, RecalledEvent, Seconds};
+use tenure_api::{Comparison, LostEvent, OpenRequest, RecalledEvent, Renewed, Seconds};
 use tenure_core::budget::OVERDUE_DELAY_MAX;
 use tenure_core::{LockName, Token};
 use tenure_runtime::Moment;
@@ -278,12 +280,14 @@ impl LeaseMachine {
     pub(crate) fn check_renewed_tokens(
         &mut self,
         sent_with: &[(LockName, Token)],
-        GrantRenewal { renewed, first_token, .. }: &GrantRenewal,
+        renewed: &Renewed,
     ) {
         let several = renewed.locks.iter().flatten().map(|lock| (&lock.name, lock.token));
         let stored = BTreeMap::from_iter(several.chain(renewed.name.as_ref().zip(renewed.token)));
         let is_lost = |(name, token): &(LockName, Token)| match stored.get(name) {
-            Some(stored) if stored > token => first_token.is_none_or(|first| first > *token),
+            Some(stored) if stored > token => {
+                renewed.first_token.is_none_or(|first| first > *token)
+            }
             Some(stored) => stored < token,
             None => false,
         };
@@ -454,8 +458,7 @@ impl LeaseMachine {
             let mut request = OpenRequest::new(grant.number?);
             let locks = grant.tokens.iter().cloned();
             request.holds =
-                locks.map(|(name, token)| tenure_api::HeldGrant { name, token }).collect();
-            request.upgrading = grant.is_upgrading;
+                locks.map(|(name, token)| tenure_api::HeldGrant::new(name, token)).collect();
             Some(request)
         };
         held.filter_map(request).collect()

@@ -63,9 +63,10 @@ impl Namespace {
     }
 
     /// A table without the prefix; `None`: its name does not begin with it.
-    pub(crate) fn own_table(&self, seen: TableSeen) -> Option<TableSeen> {
+    pub(crate) fn own_table(&self, mut seen: TableSeen) -> Option<TableSeen> {
         let short = seen.table.as_str().strip_prefix(self.0.as_str())?;
-        Some(TableSeen { table: TableName::new(short).ok()?, ..seen })
+        seen.table = TableName::new(short).ok()?;
+        Some(seen)
     }
 
     /// The name of a consumer with the prefix.

@@ -128,7 +128,8 @@ impl PoolCall {
             |wait: Duration| !wait.is_zero() && self.client.now().since(self.began) > wait;
         let mut refusals = Vec::new();
         for name in &self.members {
-            let body = AcquireRequest { name: Some(name.clone()), ..self.body.clone() };
+            let mut body = self.body.clone();
+            body.name = Some(name.clone());
             match acquire_at_once(self.client.clone(), body, self.lifetime.clone()).await {
                 Ok(granted) => return Ok(Ok(granted)),
                 Err(failure) => {
@@ -172,7 +173,9 @@ impl PoolCall {
         let request = |(index, name): (usize, &LockName)| {
             let owner = PoolRequest::owner(&call, index, outer_lease);
             let (name, owner) = (Some(name.clone()), Some(owner));
-            let body = AcquireRequest { name, owner, under: None, ttl: None, ..self.body.clone() };
+            let mut body = self.body.clone();
+            (body.name, body.owner, body.under) = (name, owner, None);
+            body.ttl = None;
             let has_member = Some(has_member.clone());
             acquire_with(
                 self.began,
@@ -240,7 +243,7 @@ async fn reject_used_id(
     id: &RequestId,
 ) -> Result<(), Failure> {
     for name in members_of(body).map_err(Failure::Refused)? {
-        let find = Find { name, body: FindRequest { request_id: id.clone() } };
+        let find = Find { name, body: FindRequest::new(id.clone()) };
         if client.retry(&find, RetryRule::DuringOutage).await.is_ok() {
             let why = "another call with this request ID holds a member of the pool";
             return Err(Failure::Refused(Refusal::new(Code::RequestIdReused, why)));

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tenure_api::{Code, EndedEvent, LostName, Problem, SessionEndName};
+use tenure_api::{BadReason, Code, EndedEvent, LostName, Problem, SessionEndName};
 use tenure_core::{Permits, Revision, Unready};
 
-use crate::error::{Busy, Cycle, Force, Held, LossReason, Refusal, SessionEnd};
+use crate::error::{Busy, Cycle, Force, Held, LossReason, Refusal, SERVER_TOO_OLD, SessionEnd};
 use crate::internal::{Denied, Failure, Obstacle};
 
 impl Failure {
@@ -21,6 +21,10 @@ impl Failure {
             // A bug may have come after the act.
             Code::Unknown | Code::Bug => Failure::Unknown(detail),
             Code::NotSupported => Failure::NotSupported(problem.capability.unwrap_or(detail)),
+            // The library makes the fields of all requests itself.
+            Code::BadRequest if problem.reason.as_deref() == Some(BadReason::Unknown.as_str()) => {
+                Failure::server_too_old()
+            }
             _ => match denied(&problem) {
                 Some(denied) => Failure::from(denied),
                 None => Failure::Refused(Refusal {
@@ -31,6 +35,21 @@ impl Failure {
                     retry_after: Some(retry_after).filter(|after| !after.is_zero()),
                 }),
             },
+        }
+    }
+
+    /// The server lacks a route or a field that this library needs.
+    pub(crate) fn server_too_old() -> Self {
+        Failure::NotSupported(SERVER_TOO_OLD.to_owned())
+    }
+
+    /// The failure of a call whose subject cannot be missing, so that only its route can.
+    pub(crate) fn of_route(self) -> Self {
+        match self {
+            Failure::Refused(Refusal { code: Code::NotFound | Code::MethodNotAllowed, .. }) => {
+                Failure::server_too_old()
+            }
+            failure => failure,
         }
     }
 }

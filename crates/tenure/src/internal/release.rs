@@ -3,7 +3,6 @@
 pub(super) mod unsent;
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::future::{BoxFuture, join_all};
@@ -73,11 +72,15 @@ async fn send_ready(client: Arc<Client>, session: Arc<SessionState>) {
 /// A caller that has left reads no reply: it has passed its release on to the cleanup.
 async fn send_batch(client: &Client, session: &SessionState, batch: Vec<Entry>) {
     let is_superseded = batch[0].origin == Origin::Superseded;
-    if (batch.len() == 1 && !is_superseded) || session.releases.lacks_route.load(Relaxed) {
+    if batch.len() == 1 && !is_superseded {
         join_all(batch.into_iter().map(|entry| send_alone(client, entry))).await;
         return;
     }
-    let in_session = |entry: &Entry| ReleaseRequest { session: None, ..entry.request.clone() };
+    let in_session = |entry: &Entry| {
+        let mut request = entry.request.clone();
+        request.session = None;
+        request
+    };
     let requests = batch.iter().map(in_session).collect();
     let call = ReleaseInSession { session: session.handle, requests, is_superseded };
     match client.send_in_background(&call, LATE).await {
@@ -88,14 +91,13 @@ async fn send_batch(client: &Client, session: &SessionState, batch: Vec<Entry>) 
                 .for_each(|entry| drop(entry.reply.send(into_released(results.next()))));
         }
         Err(failure) => {
-            session.releases.lacks_route.fetch_or(failure.is_unknown_route(), Relaxed);
             join_all(batch.into_iter().map(|entry| replace(client, session, entry, &failure)))
                 .await;
         }
     }
 }
 
-/// Continues with an entry whose shared call has failed, perhaps because a proxy or an older server refuses such calls.
+/// Continues with an entry whose shared call has failed, perhaps because a proxy refuses such calls.
 async fn replace(client: &Client, session: &SessionState, entry: Entry, failure: &Failure) {
     // A caller goes on alone by itself, and must know if this attempt may have been executed.
     if entry.origin == Origin::Caller && failure.is_transient() {

@@ -1,19 +1,16 @@
 //! A connection to a server over a network that a test controls.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures::future::BoxFuture;
-use futures::{StreamExt, stream};
-use tenure_core::SessionId;
 use tenure_runtime::Runtime;
 use tenure_service::Service;
 use tokio::sync::oneshot;
 
+use super::Failure;
 use super::call::Call;
 use super::embedded::Embedded;
 use super::timeouts::ANSWER_MAX;
-use super::{Events, Failure, SessionEvent};
 
 /// One connection.
 pub trait Link: Send + Sync {
@@ -35,7 +32,6 @@ pub enum LinkError {
 }
 
 /// A connection over a [`Link`].
-#[derive(Clone)]
 pub(crate) struct SimulatedConnection {
     pub(crate) link: Arc<dyn Link>,
     pub(crate) runtime: Arc<dyn Runtime>,
@@ -44,25 +40,9 @@ pub(crate) struct SimulatedConnection {
 impl SimulatedConnection {
     pub(crate) async fn call<C: Call>(&self, call: C) -> Result<C::Answer, Failure> {
         let within = call.hold() + ANSWER_MAX;
-        self.exchange(within, async move |server| call.execute(&server).await).await
-    }
-
-    /// A stream that ends after its first event.
-    pub(crate) fn session_events(&self, id: SessionId) -> Events<SessionEvent> {
-        let connection = self.clone();
-        let next = async move |server: Embedded| server.session_events(id).next().await.transpose();
-        let first = async move { connection.exchange(Duration::MAX, next).await };
-        stream::once(first).filter_map(async |event| event.transpose()).boxed()
-    }
-
-    async fn exchange<T: Send + 'static, F: Future<Output = Result<T, Failure>> + Send>(
-        &self,
-        within: Duration,
-        work: impl FnOnce(Embedded) -> F + Send + 'static,
-    ) -> Result<T, Failure> {
         let (sender, mut result) = oneshot::channel();
         let exchange = self.link.exchange(Box::new(move |service| {
-            Box::pin(async move { drop(sender.send(work(Embedded::over(service)).await)) })
+            Box::pin(async move { drop(sender.send(call.execute(&Embedded::over(service)).await)) })
         }));
         let broken = || Failure::Unknown("no response".into());
         match self.runtime.until(self.runtime.now() + within, exchange).await {

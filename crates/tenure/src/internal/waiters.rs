@@ -10,6 +10,8 @@ use tenure_core::{LockName, RequestId};
 use tenure_runtime::Moment;
 use tokio::sync::Notify;
 
+use super::Failure;
+
 /// A lock, with the URL's prefix, and the owner that waits for it.
 pub(crate) type WaitKey = (LockName, String);
 
@@ -19,7 +21,6 @@ pub(crate) struct Waiters(Mutex<Mailboxes>);
 
 #[derive(Default)]
 struct Mailboxes {
-    is_enabled: bool,
     by_request: BTreeMap<RequestId, Arc<Mailbox>>,
     by_wait: BTreeMap<WaitKey, BTreeMap<RequestId, Arc<Mailbox>>>,
     answered_at: Moment,
@@ -27,7 +28,7 @@ struct Mailboxes {
 
 #[derive(Default)]
 struct Mailbox {
-    grant: Mutex<Option<Box<Grant>>>,
+    result: Mutex<Option<Box<Result<Grant, Failure>>>>,
     has_news: Notify,
     /// Whether its caller waits for news.
     is_queued: AtomicBool,
@@ -42,22 +43,6 @@ pub(crate) struct Waiter<'a> {
 }
 
 impl Waiters {
-    /// Whether the session has a wait. Otherwise each waiter holds a request of its own.
-    pub(crate) fn is_enabled(&self) -> bool {
-        self.0.lock().is_enabled
-    }
-
-    pub(crate) fn enable(&self) {
-        self.0.lock().is_enabled = true;
-    }
-
-    /// A server is too old for the session's wait.
-    pub(crate) fn disable(&self) {
-        if std::mem::take(&mut self.0.lock().is_enabled) {
-            self.wake_all();
-        }
-    }
-
     pub(crate) fn is_empty(&self) -> bool {
         self.0.lock().by_request.is_empty()
     }
@@ -83,7 +68,7 @@ impl Waiters {
         all.answered_at = now;
         for grant in updates.granted {
             if let Some(mailbox) = all.by_request.get(&grant.request_id) {
-                *mailbox.grant.lock() = Some(Box::new(grant));
+                *mailbox.result.lock() = Some(Box::new(Ok(grant)));
                 woken.push(mailbox.clone());
             }
         }
@@ -117,6 +102,15 @@ impl Waiters {
         }
     }
 
+    /// Ends the requests that wait for news, because the session's wait was refused.
+    pub(crate) fn fail(&self, failure: &Failure) {
+        let all: Vec<_> = self.0.lock().by_request.values().cloned().collect();
+        for mailbox in all.iter().filter(|mailbox| mailbox.is_queued.load(Relaxed)) {
+            mailbox.result.lock().get_or_insert_with(|| Box::new(Err(failure.clone())));
+            mailbox.has_news.notify_one();
+        }
+    }
+
     /// Has all requests sent again.
     pub(crate) fn wake_all(&self) {
         let all: Vec<_> = self.0.lock().by_request.values().cloned().collect();
@@ -131,9 +125,9 @@ impl Waiter<'_> {
     }
 
     /// Waits for news. `None`: the request has to be sent again for its result.
-    pub(crate) async fn news(&self) -> Option<Grant> {
+    pub(crate) async fn news(&self) -> Result<Option<Grant>, Failure> {
         self.mailbox.has_news.notified().await;
-        self.mailbox.grant.lock().take().map(|grant| *grant)
+        self.mailbox.result.lock().take().map(|result| *result).transpose()
     }
 }
 

@@ -75,10 +75,10 @@ impl Raw<'_> {
     ) -> Result<Claimed, WorkError> {
         let kind = self.kind(kind).map_err(Error::from)?;
         body.request_id.get_or_insert_with(|| random::request_id(&*self.client.runtime));
-        let claimed = self.call_with_id(ClaimWorks { kind, body }).await?;
-        let resources =
+        let mut claimed = self.call_with_id(ClaimWorks { kind, body }).await?;
+        claimed.resources =
             claimed.resources.into_iter().map(|view| self.without_prefix(view)).collect();
-        Ok(Claimed { resources, ..claimed })
+        Ok(claimed)
     }
 
     /// One resource and its present owner.
@@ -90,9 +90,9 @@ impl Raw<'_> {
     /// A page of resources and their present owners.
     pub async fn resources(&self, kind: &str, query: ResourcesQuery) -> Result<Resources, Error> {
         let call = ListResources { kind: self.kind(kind)?, query };
-        let page = self.client.call(call).await?;
-        let resources = page.resources.into_iter().map(|view| self.without_prefix(view)).collect();
-        Ok(Resources { resources, ..page })
+        let mut page = self.client.call(call).await?;
+        page.resources = page.resources.into_iter().map(|view| self.without_prefix(view)).collect();
+        Ok(page)
     }
 
     async fn call_with_id<C: Call>(&self, call: C) -> Result<C::Answer, WorkError> {
@@ -108,8 +108,9 @@ impl Raw<'_> {
         Name::new(self.kind(kind)?, RowKey::new(id).map_err(bad)?).map_err(bad)
     }
 
-    fn without_prefix(&self, view: ResourceView) -> ResourceView {
+    fn without_prefix(&self, mut view: ResourceView) -> ResourceView {
         let namespace = &self.client.namespace;
-        ResourceView { kind: namespace.short_table(view.kind), ..view }
+        view.kind = namespace.short_table(view.kind);
+        view
     }
 }

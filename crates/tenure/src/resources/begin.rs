@@ -67,16 +67,9 @@ impl<V: Row> Resources<V> {
     pub async fn begin(&self, op: Op<V>) -> Result<Work<V>, BeginError> {
         let name = self.name(&op.id)?;
         let value = op.value.as_ref().map(|value| json(value)).transpose()?;
-        let body = BeginRequest {
-            op: op.operation,
-            session: None,
-            value,
-            if_revision: op.expected.map(|revision| revision.0),
-            wait: None,
-            hold: None,
-            note: self.client.options.note.clone(),
-            request_id: None,
-        };
+        let mut body = BeginRequest::new(op.operation);
+        (body.value, body.if_revision) = (value, op.expected.map(|revision| revision.0));
+        body.note = self.client.options.note.clone();
         let (view, ownership) =
             self.client.start(|client| begin(client, name, body, self.wait)).await??;
         Work::new(self, view, ownership)
@@ -105,7 +98,8 @@ fn begin(
         loop {
             let session = client.session(client.now(), Some(Duration::ZERO)).await?;
             let request_id = Some(random::request_id(&*client.runtime));
-            let body = BeginRequest { session: Some(session.handle), request_id, ..body.clone() };
+            let mut body = body.clone();
+            (body.session, body.request_id) = (Some(session.handle), request_id);
             let call = BeginWork { name: name.clone(), body };
             let begin = Some(UncertainBegin::new(session.clone(), call.clone()));
             let mut pending = PendingBegin { client: client.clone(), begin };

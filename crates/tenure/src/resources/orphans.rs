@@ -99,8 +99,9 @@ fn claim(
             let (handle, request_id) =
                 (Some(session.handle), Some(random::request_id(&*client.runtime)));
             // One at a time, so that a program owns no more than it works on.
-            let body =
-                ClaimRequest { session: handle, limit: Some(1), after: after.clone(), request_id };
+            let mut body = ClaimRequest::default();
+            (body.session, body.limit, body.after) = (handle, Some(1), after.clone());
+            body.request_id = request_id;
             let call = ClaimWorks { kind: kind.clone(), body };
             // If the server has taken an operation over for this session, it does so until the session ends: repeat the
             // request until then.

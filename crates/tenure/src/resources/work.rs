@@ -112,7 +112,8 @@ impl<V: Row> Work<V> {
 
     async fn commit_json(self, value: Option<Json>) -> Result<Revision, WorkError> {
         let Ownership { session, name, token, .. } = &self.ownership;
-        let body = CommitRequest { session: Some(session.handle), token: *token, value };
+        let mut body = CommitRequest::new(*token);
+        (body.session, body.value) = (Some(session.handle), value);
         let call = CommitWork { name: name.clone(), body };
         self.end(call).await
     }
@@ -137,7 +138,8 @@ impl<V: Row> Work<V> {
         let note = note.into_text().map_err(|why| Error::from(Refusal::text("note", &why)))?;
         let Ownership { session, name, token, .. } = &self.ownership;
         let (session, note) = (Some(session.handle), Some(note));
-        let body = RenewWorkRequest { session, token: *token, note };
+        let mut body = RenewWorkRequest::new(*token);
+        (body.session, body.note) = (session, note);
         let call = RenewWork { name: name.clone(), body };
         self.resources.client.retry(call, RetryRule::DuringOutage).await?;
         Ok(())

@@ -38,14 +38,20 @@ impl<V: Row> Rows<V> {
     /// Only rows whose keys begin with this.
     pub fn prefix(mut self, prefix: &str) -> Self {
         let prefix = Prefix::new(prefix).map_err(|why| Refusal::text("prefix", &why));
-        self.query = self.query.and_then(|query| Ok(RowsQuery { prefix: Some(prefix?), ..query }));
+        self.query = self.query.and_then(|mut query| {
+            query.prefix = Some(prefix?);
+            Ok(query)
+        });
         self
     }
 
     /// Only rows with this topic.
     pub fn topic(mut self, topic: impl IntoText<Topic>) -> Self {
         let topic = topic.into_text().map_err(|why| Refusal::text("topic", &why));
-        self.query = self.query.and_then(|query| Ok(RowsQuery { topic: Some(topic?), ..query }));
+        self.query = self.query.and_then(|mut query| {
+            query.topic = Some(topic?);
+            Ok(query)
+        });
         self
     }
 
@@ -83,12 +89,13 @@ impl<V: Row> Rows<V> {
     }
 
     async fn read_page(&mut self) -> Result<(), Error> {
-        let query = self.query.clone()?;
+        let mut query = self.query.clone()?;
         let call = ListRows { table: self.table.full_name()?, query: query.clone() };
         let page = self.table.client.call(call).await?;
         self.cursor.get_or_insert_with(|| page.cursor.into());
         (self.page, self.is_last) = (page.rows.into_iter(), page.next.is_none());
-        self.query = Ok(RowsQuery { after: page.next, ..query });
+        query.after = page.next;
+        self.query = Ok(query);
         Ok(())
     }
 

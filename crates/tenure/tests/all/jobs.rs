@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use tenure::api::JobOutcome;
-use tenure::{Attempt, Once, State, Tenure, Turn};
+use tenure::{Attempt, Once, RunOutcome, State, Tenure, Turn};
 use tokio::time::Instant;
 
 use crate::paused;
@@ -113,4 +113,26 @@ async fn one_session_suffices_for_runs_and_locks_in_any_order() {
         lock("after").await;
         grants.remove(0).release().await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn start_at_the_limit_of_sessions_polls_until_the_end_of_its_wait() {
+    let server = Server::start("memory");
+    let other = server.client().await;
+    let key = serde_json::json!({"name": "one", "roles": ["lock"], "sessions": 1});
+    let key = other.admin().add_key(serde_json::from_value(key).unwrap()).await.unwrap();
+    let tenure = server.connect().api_key(key.key).connect().await.unwrap();
+    let _in_its_session = tenure.lock("other").acquire().await.unwrap();
+    let elsewhere = tenure::simulation::on_host(other.once("job", MINUTE), "elsewhere");
+    let run = elsewhere.retries(1).try_acquire().await.unwrap().granted().unwrap();
+    let mut warning = None;
+    // It waits because it could become a retry.
+    let limited = tenure.once("job", MINUTE).retries(1).wait(Duration::from_millis(300));
+    let skipped = soon(limited.try_acquire_observed(|response| warning = response.warning)).await;
+    assert!(matches!(skipped, Ok(Attempt::Held(_))), "{skipped:?}");
+    assert!(warning.unwrap().contains("until the end of `wait`"));
+    assert_eq!(other.why("job").await.unwrap().queue_length, 0);
+    run.finish(RunOutcome::Failed { exit_status: None, detail: None }).await.unwrap();
+    let retry = tenure.once("job", MINUTE).retries(1).run(async |_| {}).await;
+    assert!(matches!(retry, Ok(Turn::Ran(()))), "{retry:?}");
 }

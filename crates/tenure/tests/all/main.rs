@@ -22,6 +22,7 @@ mod jobs;
 mod leftovers;
 mod messages;
 mod network;
+mod old_server;
 mod outages;
 mod page;
 mod paused;

@@ -158,7 +158,7 @@ async fn locks_survive_a_rotated_key_in_its_file() {
     let job = job.connect().await.unwrap();
     let grant = job.lock("a").acquire().await.unwrap();
     let name = tenure::KeyName::new("job").unwrap();
-    let rotated = operator.admin().rotate_key(name, Some(Duration::ZERO)).await.unwrap();
+    let rotated = operator.admin().rotate_key(name, Default::default()).await.unwrap();
     std::fs::write(&file, &rotated.key).unwrap();
     for _ in 0..2 {
         assert!(matches!(soon(grant.renewed()).await, State::Held { .. }));

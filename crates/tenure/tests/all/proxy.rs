@@ -21,11 +21,11 @@ pub(crate) struct FaultyProxy {
 struct Plan {
     /// Answers to this many requests with this text are lost.
     lost: Mutex<(String, usize)>,
-    /// The answer to all requests in place of the server's.
-    instead: Mutex<Option<String>>,
+    /// Requests with this text get this answer in place of the server's.
+    instead: Mutex<Option<(String, String)>>,
     /// How long each answer is delayed.
     slow: Mutex<Duration>,
-    /// Whether WebSockets are refused, as by a server of an earlier version.
+    /// Whether WebSockets are refused.
     refuses_websockets: AtomicBool,
     /// The bytes that pass before their connection is cut.
     cut_after: Mutex<Option<(Direction, usize)>>,
@@ -60,7 +60,7 @@ impl FaultyProxy {
         let answer = head.map(|head| {
             format!("HTTP/1.1 {head}\r\ncontent-length: 2\r\nconnection: close\r\n\r\nno")
         });
-        *self.plan.instead.lock().unwrap() = answer;
+        *self.plan.instead.lock().unwrap() = answer.map(|answer| (String::new(), answer));
         self.tcp.cut();
     }
 
@@ -68,8 +68,19 @@ impl FaultyProxy {
     pub(crate) fn answer_without_majority(&self) {
         let head = "HTTP/1.1 503 Service Unavailable\r\nretry-after: 1\r\nconnection: close";
         let body = r#"{"type":"urn:tenure:unavailable","title":"no majority","status":503,"code":"unavailable"}"#;
+        self.answer_with_body("", head, body);
+    }
+
+    /// Answers plain requests that contain `text` with this status and JSON.
+    pub(crate) fn answer_route(&self, text: &str, status: u16, body: &serde_json::Value) {
+        self.refuse_websockets();
+        let head = format!("HTTP/1.1 {status} Status\r\nconnection: close");
+        self.answer_with_body(text, &head, &body.to_string());
+    }
+
+    fn answer_with_body(&self, text: &str, head: &str, body: &str) {
         let answer = format!("{head}\r\ncontent-length: {}\r\n\r\n{body}", body.len());
-        *self.plan.instead.lock().unwrap() = Some(answer);
+        *self.plan.instead.lock().unwrap() = Some((text.to_owned(), answer));
         self.tcp.cut();
     }
 
@@ -78,7 +89,7 @@ impl FaultyProxy {
         *self.plan.slow.lock().unwrap() = by;
     }
 
-    /// Refuses WebSockets from now on, as a server of an earlier version does.
+    /// Refuses WebSockets from now on, as some proxies do.
     pub(crate) fn refuse_websockets(&self) {
         self.plan.refuses_websockets.store(true, Ordering::Relaxed);
     }
@@ -113,8 +124,10 @@ impl Plan {
     fn forward_requests(&self, flow: &Flow, open: &Mutex<OpenRequests>) -> io::Result<()> {
         let instead = self.instead.lock().unwrap().clone();
         for bytes in flow.chunks() {
-            if let Some(instead) = &instead {
-                return flow.reply(instead.as_bytes()).and(flow.cut());
+            if let Some((text, answer)) = &instead
+                && String::from_utf8_lossy(&bytes).contains(text)
+            {
+                return flow.reply(answer.as_bytes()).and(flow.cut());
             }
             let is_websocket = bytes.starts_with(b"GET /v1/websocket ");
             if is_websocket && self.refuses_websockets.load(Ordering::Relaxed) {

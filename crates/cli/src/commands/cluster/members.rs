@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use tenure_api::{Cluster, ClusterStatus, Member, MemberVersion};
+use tenure_api::{Cluster, Member, MemberVersion, brief};
 
 use crate::failure::Failure;
-use crate::output::{Cell, Output, Style, count, format_duration};
+use crate::output::{Cell, Output, Style, count};
 
 /// A node that was not heard from for longer is down. Nodes exchange messages at least every second.
 const DOWN_AFTER: Duration = Duration::from_secs(3);
@@ -23,43 +23,37 @@ pub(super) fn show(cluster: &Cluster, out: &Output) -> Result<(), Failure> {
 }
 
 /// Prints the members with their versions, which come last in each line, because scripts count the fields before them.
-pub(super) fn show_status(status: &ClusterStatus, out: &Output) -> Result<(), Failure> {
-    let cluster = &status.cluster;
+pub(super) fn show_status(cluster: &Cluster, out: &Output) -> Result<(), Failure> {
+    let format = cluster.format_version.ok_or_else(|| Failure::usage(tenure::SERVER_TOO_OLD))?;
     if cluster.members.iter().all(|member| member.role == SERVER_ROLE) {
-        let format = status.format_version.map(|format| format!(" (format {format})"));
-        return out.line(&format!(
-            "servers over a database have no leader{}",
-            format.unwrap_or_default()
-        ));
+        return out.line(&format!("servers over a database have no leader (format {format})"));
     }
-    let Some(format) = status.format_version else { return show(cluster, out) };
     let mut headline = headline(cluster);
     headline.push(Cell::new(format!("format {format}"), Style::Faint));
     out.cells(&headline)?;
     let with_version =
-        |member| row(member).into_iter().chain(version_cells(status, member.id)).collect();
+        |member| row(member).into_iter().chain(version_cells(cluster, member.id)).collect();
     let rows: Vec<_> = cluster.members.iter().map(with_version).collect();
     out.table(&[&HEADING[..], &["FORMAT", "VERSION"]].concat(), &rows)
 }
 
 /// The cluster in one line.
-pub(crate) fn summary(status: &ClusterStatus) -> String {
-    let all =
-        format!("{}, {}", count(status.cluster.members.len(), "node"), leader(&status.cluster));
-    [vec![all], problems(status)].concat().join("; ")
+pub(crate) fn summary(cluster: &Cluster) -> String {
+    let all = format!("{}, {}", count(cluster.members.len(), "node"), leader(cluster));
+    [vec![all], problems(cluster)].concat().join("; ")
 }
 
 /// The nodes that cannot follow, by cause, such as `down: 2, 3`.
-pub(crate) fn problems(status: &ClusterStatus) -> Vec<String> {
+pub(crate) fn problems(cluster: &Cluster) -> Vec<String> {
     let nodes = |cause: &str, applies: &dyn Fn(&Member) -> bool| {
-        let members = status.cluster.members.iter().filter(|member| applies(member));
+        let members = cluster.members.iter().filter(|member| applies(member));
         let ids: Vec<_> = members.map(|member| member.id.to_string()).collect();
         (!ids.is_empty()).then(|| format!("{cause}: {}", ids.join(", ")))
     };
     let problems = [
         nodes("down", &is_down),
         nodes("behind", &|member| !is_down(member) && member.lag > Some(LAG_MAX)),
-        nodes("too old", &|member| status.is_too_old(member.id)),
+        nodes("too old", &|member| cluster.is_too_old(member.id)),
     ];
     problems.into_iter().flatten().collect()
 }
@@ -103,23 +97,23 @@ fn row(member: &Member) -> Vec<Cell> {
             number_or_dash(member.lag),
             if member.lag == Some(0) { Style::Plain } else { Style::Alert },
         ),
-        member.last_seen.map_or("-".to_owned(), |ago| format_duration(ago.get())).into(),
+        member.last_seen.map_or("-".to_owned(), |ago| brief(ago.get())).into(),
     ]
 }
 
-fn version_cells(status: &ClusterStatus, id: u64) -> [Cell; 2] {
+fn version_cells(cluster: &Cluster, id: u64) -> [Cell; 2] {
     let Some(MemberVersion {
         version,
         format_version_max: known,
         format_version_allowed: allowed,
         ..
-    }) = status.version_of(id)
+    }) = cluster.version_of(id)
     else {
         return ["-".into(), "-".into()];
     };
-    let format = if status.is_too_old(id) {
+    let format = if cluster.is_too_old(id) {
         Cell::new(format!("{known} (too old)"), Style::Alert)
-    } else if allowed < known && status.format_version <= Some(*allowed) {
+    } else if allowed < known && cluster.format_version <= Some(*allowed) {
         format!("{allowed} (held)").into()
     } else {
         known.to_string().into()
@@ -141,12 +135,13 @@ mod tests {
     fn summary_names_each_node_that_cannot_follow() {
         let members = [(1, 0, 0), (2, 5_000, 9), (3, 5_000, 0), (4, 0, 0)]
             .map(|(id, lag, seen)| json!({ "id": id, "role": "follower", "lag": lag, "last_seen": seen }));
-        let mut status: ClusterStatus =
+        let mut cluster: Cluster =
             serde_json::from_value(json!({ "leader": 1, "term": 1, "members": members })).unwrap();
-        assert_eq!(summary(&status), "4 nodes, leader 1; down: 2; behind: 3");
-        status.format_version = Some(5);
-        status.versions =
-            vec![MemberVersion::new(1, None, 5, 4), MemberVersion::new(4, None, 4, 4)];
-        assert_eq!(problems(&status), ["down: 2", "behind: 3", "too old: 4"]);
+        assert_eq!(summary(&cluster), "4 nodes, leader 1; down: 2; behind: 3");
+        let version =
+            |id, max| json!({ "id": id, "format_version_max": max, "format_version_allowed": 10 });
+        cluster.format_version = Some(11);
+        cluster.versions = serde_json::from_value(json!([version(1, 11), version(4, 10)])).unwrap();
+        assert_eq!(problems(&cluster), ["down: 2", "behind: 3", "too old: 4"]);
     }
 }

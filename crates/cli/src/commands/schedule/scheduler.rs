@@ -16,9 +16,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tenure::{
-    Attempt, Code, ConnectError, Error, Grant, JobNotice, Once, Refusal, RunOutcome, Tenure,
-};
+use tenure::{Attempt, Code, ConnectError, Error, Grant, JobNotice, Once, RunOutcome, Tenure};
 use tenure_api::{JobDue, JobStart, RunKindName, Seconds, WaitForJobRequest};
 use tenure_core::LockName;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -35,8 +33,6 @@ const POLL_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const OUTAGE_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// Delay after a rejected request, unless the server requests a shorter one.
 const REFUSAL_RETRY_DELAY: Duration = Duration::from_secs(5);
-const NEEDS_UPGRADE: &str = "this command needs format version 9 or later (upgrade all servers, and raise \
-    their --format-version; until then, use cron and tenure once)";
 
 /// What the command line says.
 pub(super) struct Job {
@@ -243,7 +239,7 @@ impl Scheduler<'_> {
     async fn outlast(&mut self, error: Error) -> Result<(), Failure> {
         let is_outage = self.connection.outage().is_some();
         let delay = retry_delay(&error, self.due.is_some(), is_outage);
-        let failure = failure_of(error);
+        let failure = job_options::failure(error, reword);
         let Some(delay) = delay else { return Err(failure) };
         let problem = failure.message().unwrap_or_default();
         // The journal, which prints this loop's messages, reports outages by itself.
@@ -270,7 +266,7 @@ fn retry_delay(error: &Error, has_worked: bool, is_outage: bool) -> Option<Durat
     let bounded = |delay: Duration| Some(delay.clamp(OUTAGE_RETRY_DELAY, REFUSAL_RETRY_DELAY));
     match error {
         Error::Refused(refusal) => match refusal.code {
-            Code::BadRequest if !lacks_intervals(refusal) => None,
+            Code::BadRequest => None,
             Code::Limit | Code::Bug if refusal.limit.as_deref() != Some("auth_failures") => {
                 bounded(refusal.retry_after.unwrap_or(REFUSAL_RETRY_DELAY))
             }
@@ -282,25 +278,6 @@ fn retry_delay(error: &Error, has_worked: bool, is_outage: bool) -> Option<Durat
         Error::Unavailable { retry_after, .. } => bounded(*retry_after),
         _ => Some(OUTAGE_RETRY_DELAY),
     }
-}
-
-fn failure_of(error: Error) -> Failure {
-    match &error {
-        Error::Refused(refusal)
-            if matches!(refusal.code, Code::NotFound | Code::MethodNotAllowed) =>
-        {
-            Failure::usage(NEEDS_UPGRADE)
-        }
-        Error::Refused(refusal) if lacks_intervals(refusal) => Failure::usage(
-            "the server is too old to schedule an interval (upgrade all servers; until then, use cron and tenure once --every)",
-        ),
-        Error::NotSupported { .. } => Failure::usage(NEEDS_UPGRADE),
-        _ => job_options::failure(error, reword),
-    }
-}
-
-fn lacks_intervals(refusal: &Refusal) -> bool {
-    refusal.field.as_deref() == Some("every") && refusal.detail.contains("unknown field")
 }
 
 /// The exit status after a signal between runs.

@@ -304,8 +304,6 @@ fn mistakes_end_a_scheduler_at_its_start() {
         "./none",
     );
     assert_eq!(server.stdout_of(&["jobs"]), "");
-    let old = Server::start_over_with("memory:", &["--format-version", "8"]);
-    expect(&mut daily(&old), 64, "raise their --format-version");
 }
 
 #[test]

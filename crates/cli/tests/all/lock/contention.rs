@@ -223,18 +223,6 @@ fn default_ttl_of_once_is_within_the_limit_of_its_key() {
 }
 
 #[test]
-fn once_reports_a_longer_earlier_period_in_an_old_format() {
-    let server = Server::start_over_with("memory:", &["--format-version", "8"]);
-    server.stdout_of(&["once", "t", "--every", "31d", "--", "true"]);
-    let done = run(&mut server.tenure(["once", "t", "--every", "0.01", "--", "echo", "ran"]));
-    assert_eq!((done.code, done.stdout.as_str()), (0, ""));
-    assert!(done.stderr.contains("a longer interval"), "{}", done.stderr);
-    assert!(done.stderr.contains("tenure jobs remove"), "{}", done.stderr);
-    server.stdout_of(&["jobs", "remove", "t"]);
-    assert_eq!(server.stdout_of(&["once", "t", "--every", "0.01", "--", "echo", "ran"]), "ran\n");
-}
-
-#[test]
 fn failed_once_is_not_repeated_until_an_operator_breaks_it() {
     let server = Server::start();
     let task = |status: &str| {

@@ -5,8 +5,8 @@
 //! and one long poll brings the news for all waiters of the session. A grant in that news is used only if it has its
 //! lease and the session is still valid. After any other news, or shortly after the caller's wait has ended, the client
 //! sends the request again to get its result. Two invariants make this safe. Every attempt has the same ID, so a
-//! repetition keeps its place in the queue or collects the same grant, even after a fallback to a held request. And the
-//! [`Waiter`] is registered before the first attempt, so news that overtakes the response is not lost.
+//! repetition keeps its place in the queue or collects the same grant. And the [`Waiter`] is registered before the
+//! first attempt, so news that overtakes the response is not lost.
 
 use std::time::Duration;
 
@@ -53,14 +53,15 @@ pub(super) async fn with_session_wait(
     client: &Client,
     session: &SessionState,
     position: &mut Position,
-    body: AcquireRequest,
+    mut body: AcquireRequest,
     pending: &PendingRequests,
     state: &mut RetryState,
 ) -> Outcome {
-    let mut call = Acquire(AcquireRequest { session: None, ..body.clone() });
+    body.session = None;
+    let mut call = Acquire(body);
     client.add_prefix(&mut call)?;
     let waiter = add_waiter(session, &call.0);
-    while session.waiters.is_enabled() {
+    loop {
         shorten_wait(&mut call.0, state.wait_end(), client.now());
         // If the caller leaves now, its cancellation can overtake the repeated request. A busy record in a database has
         // forgotten the ID by then, and would queue the request anew. A second cancellation ends or prevents that.
@@ -81,15 +82,11 @@ pub(super) async fn with_session_wait(
                 // It is not known when the grant was made, so it does not extend the session's validity.
                 return Ok((client.remove_prefix::<Acquire>(Ok(grant))?, session.lease.promised()));
             }
-        } else if failure.is_unknown_route() {
-            session.waiters.disable();
         } else {
             position.has_failed = true;
             client.pause_or_give_up(state, failure, sent).await?;
         }
     }
-    position.leave();
-    with_held_request(client, body, state).await
 }
 
 pub(super) fn with_validity(answer: Grant, sent: Moment) -> (Grant, Validity) {
@@ -117,7 +114,8 @@ async fn wait_for_news(
         biased;
         end = session.over() => Err(Denied::SessionEnded(end).into()),
         news = client.until(ask_at, waiter.news()) => {
-            Ok(news.flatten().filter(|grant| grant.lease.is_some() && session.is_valid()))
+            let is_usable = |grant: &Grant| grant.lease.is_some() && session.is_valid();
+            news.unwrap_or(Ok(None)).map(|grant| grant.filter(is_usable))
         }
     };
     waiter.set_queued(false);

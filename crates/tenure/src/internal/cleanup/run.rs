@@ -3,13 +3,12 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use tenure_api::{FinishJobRequest, JobOutcome, ReleaseRequest, RenewRequest};
-use tenure_core::{Lease, LockName, Note, RequestId, SessionHandle};
+use tenure_api::{FinishJobRequest, JobOutcome};
+use tenure_core::{LockName, Note, SessionHandle};
 
 use super::{CleanupTask, GiveUpAt, PendingSessionEnd, must_repeat};
 use crate::error::LossReason;
-use crate::internal::call::Call;
-use crate::internal::calls::{FinishJob, Release, Renew};
+use crate::internal::calls::FinishJob;
 use crate::internal::lease::SessionState;
 use crate::internal::open_requests::RequestNumber;
 use crate::internal::retry::Backoff;
@@ -30,26 +29,11 @@ pub(crate) struct RunSession {
 /// The outcome of a run, for the server.
 #[derive(Clone)]
 pub(crate) struct Report {
-    pub(crate) run: RunId,
+    pub(crate) name: LockName,
+    pub(crate) session: SessionHandle,
     pub(crate) outcome: RunOutcome,
-    /// Keeps the run's request open until the server has the outcome.
-    pub(crate) number: Option<RequestNumber>,
-}
-
-/// How the server knows a run.
-#[derive(Clone)]
-pub(crate) enum RunId {
-    Start {
-        name: LockName,
-        session: SessionHandle,
-        request: RequestId,
-    },
-    /// A server without jobs reads the outcome from the note of the grant.
-    Grant {
-        name: LockName,
-        lease: Lease,
-        note: Note,
-    },
+    /// The request of its start, which stays open until the server has the outcome.
+    pub(crate) number: RequestNumber,
 }
 
 /// A [`RunSession`] that was dropped.
@@ -108,16 +92,11 @@ impl PendingRunEnd {
 impl Report {
     /// Sends it until the server answers.
     pub(crate) async fn deliver(&self, client: &Client) -> Result<(), Failure> {
-        let (mut backoff, mut may_be_released) = (Backoff::default(), false);
+        let mut backoff = Backoff::default();
         loop {
             match self.send(client).await {
                 Err(failure) if !failure.is_definitive() => {
-                    may_be_released |=
-                        failure.may_have_happened() && matches!(self.run, RunId::Grant { .. });
                     client.back_off(&mut backoff, failure.retry_after()).await;
-                }
-                Err(failure) if may_be_released && Release::earlier_success(&failure).is_some() => {
-                    return Ok(());
                 }
                 answer => return answer,
             }
@@ -125,36 +104,12 @@ impl Report {
     }
 
     async fn send(&self, client: &Client) -> Result<(), Failure> {
-        match &self.run {
-            RunId::Start { name, session, request } => {
-                let mut body = finish_request(&self.outcome);
-                #[cfg(feature = "simulation")]
-                crate::internal::injected_bug::change_report(
-                    client.options.injected_bug,
-                    &mut body,
-                );
-                (body.session, body.request_id) = (Some(*session), Some(request.clone()));
-                let answer = client.send(&FinishJob { name: name.clone(), body }).await?;
-                if answer.recorded { Ok(()) } else { Err(Denied::Lost(LossReason::Unknown).into()) }
-            }
-            RunId::Grant { name, lease, note } => {
-                let (name, lease) = (Some(name.clone()), Some(*lease));
-                let note = marked_note(note, &self.outcome);
-                let renewal =
-                    RenewRequest { name: name.clone(), lease, note, ..RenewRequest::default() };
-                // After an earlier attempt has released the grant, only the release is answered as before.
-                if renewal.note.is_some()
-                    && let Err(failure) = client.send(&Renew(renewal)).await
-                    && !failure.is_definitive()
-                {
-                    return Err(failure);
-                }
-                client
-                    .send(&Release(ReleaseRequest { name, lease, ..ReleaseRequest::default() }))
-                    .await
-                    .map(drop)
-            }
-        }
+        let mut body = finish_request(&self.outcome);
+        #[cfg(feature = "simulation")]
+        crate::internal::injected_bug::change_report(client.options.injected_bug, &mut body);
+        (body.session, body.request_id) = (Some(self.session), Some(self.number.id()));
+        let answer = client.send(&FinishJob { name: self.name.clone(), body }).await?;
+        if answer.recorded { Ok(()) } else { Err(Denied::Lost(LossReason::Unknown).into()) }
     }
 }
 
@@ -171,13 +126,4 @@ fn finish_request(outcome: &RunOutcome) -> FinishJobRequest {
     (request.outcome, request.exit_status) = (Some(outcome), exit_status);
     request.detail = detail.map(|text| Note::cleaned(text).to_string());
     request
-}
-
-fn marked_note(note: &Note, outcome: &RunOutcome) -> Option<Note> {
-    match outcome {
-        RunOutcome::Finished => None,
-        RunOutcome::Failed { exit_status, .. } => Some(note.failed(*exit_status)),
-        RunOutcome::Stopped(why) => Some(note.stopped(why)),
-        RunOutcome::NotBegun => Some(note.stopped("not begun")),
-    }
 }

@@ -97,7 +97,8 @@ pub(crate) fn fail_work(
     reason: &str,
 ) -> FailWork {
     let session = Some(session.handle);
-    let body = FailRequest { session, token, reason: reason_of(reason), value: None };
+    let mut body = FailRequest::new(token, reason_of(reason));
+    body.session = session;
     FailWork { name: name.clone(), body }
 }
 

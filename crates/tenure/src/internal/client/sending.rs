@@ -167,6 +167,7 @@ impl Client {
         let answer = match arrival {
             Ok(Arrival::Complete(answer)) => Ok(answer),
             Ok(Arrival::Begun(rest)) => rest.await,
+            Err(failure) if C::IS_ALWAYS_FOUND => Err(failure.of_route()),
             Err(failure) => Err(failure),
         };
         self.remove_prefix::<C>(answer)

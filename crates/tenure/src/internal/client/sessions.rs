@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use tenure_api::{EndSessionRequest, OpenSessionRequest, Seconds, SessionStart};
+use tenure_api::{EndSessionRequest, OpenSessionRequest, Seconds, SessionOpened};
 use tenure_runtime::Moment;
 
 use super::Client;
@@ -75,11 +75,10 @@ impl Client {
         wait: Option<Duration>,
     ) -> BoxFuture<'a, Result<Arc<SessionState>, Failure>> {
         Box::pin(async move {
-            let call = OpenSession(OpenSessionRequest {
-                ttl: Some(Seconds(ttl)),
-                note: self.options.note.clone(),
-                request_id: Some(random::request_id(&*self.runtime)),
-            });
+            let mut body = OpenSessionRequest::default();
+            (body.ttl, body.note) = (Some(Seconds(ttl)), self.options.note.clone());
+            body.request_id = Some(random::request_id(&*self.runtime));
+            let call = OpenSession(body);
             let limits = self.options.retry;
             let limit = if self.is_remote() { limits.with_restart(wait) } else { limits.outage };
             let mut backoff = Backoff::default();
@@ -88,9 +87,10 @@ impl Client {
                 let sent = self.now();
                 // If a session was opened in spite of a failure, it holds nothing and expires.
                 let answer = self.send(&call).await.map_err(Failure::of_repeatable);
+                let answer = answer.and_then(|opened| self.keep_session(&opened, sent));
                 *self.session_failure.lock() = answer.as_ref().err().cloned();
                 let failure = match answer {
-                    Ok(start) => return Ok(self.keep_session(start, sent)),
+                    Ok(session) => return Ok(session),
                     Err(failure) => failure,
                 };
                 let next = self.now() + backoff.after(&failure, self.runtime.random());
@@ -102,13 +102,17 @@ impl Client {
         })
     }
 
-    fn keep_session(self: &Arc<Self>, start: SessionStart, sent: Moment) -> Arc<SessionState> {
-        let grace = self.options.grace_for(start.opened.ttl.get());
-        let session = Arc::new(SessionState::new(self.runtime.clone(), &start.opened, sent, grace));
+    fn keep_session(
+        self: &Arc<Self>,
+        opened: &SessionOpened,
+        sent: Moment,
+    ) -> Result<Arc<SessionState>, Failure> {
+        let cursor = opened.cursor.clone().ok_or_else(Failure::server_too_old)?;
+        let grace = self.options.grace_for(opened.ttl.get());
+        let session = Arc::new(SessionState::new(self.runtime.clone(), opened, sent, grace));
         self.sessions.add(&session);
-        // In this process, a held request costs nothing.
-        keeper::keep_session(self, &session, start.cursor.filter(|_| self.is_remote()));
-        session
+        keeper::keep_session(self, &session, cursor);
+        Ok(session)
     }
 
     fn check_not_closing(&self) -> Result<(), Failure> {
@@ -121,7 +125,8 @@ impl Client {
         session: &SessionState,
     ) -> BoxFuture<'a, Result<(), Error>> {
         session.end(SessionEnd::Closed);
-        let body = EndSessionRequest { session: Some(session.handle), reason: None };
+        let mut body = EndSessionRequest::default();
+        body.session = Some(session.handle);
         let call = EndSession { id: session.handle.id, body };
         Box::pin(async move {
             match self.call(&call).await {

@@ -2,31 +2,13 @@
 
 use futures::{StreamExt, TryStreamExt};
 use tenure_api::{ChangeEvent, ChangeFilter};
-use tenure_core::{ListenerEvent, Message, SessionHandle, Topic};
+use tenure_core::{ListenerEvent, Message, Topic};
 
 use super::Client;
 use crate::internal::call_kind::CallKind;
-use crate::internal::{Events, FeedEvent, SessionEvent};
+use crate::internal::{Events, FeedEvent};
 
 impl Client {
-    pub(crate) fn session_events(&self, session: SessionHandle) -> Events<SessionEvent> {
-        let events = self.router.stream(CallKind::Repeatable, move |connection| {
-            Box::pin(async move { connection.session_events(session).await })
-        });
-        let namespace = self.namespace.clone();
-        let without_prefix = move |mut event| {
-            match &mut event {
-                SessionEvent::Lost(lost) => lost.name = namespace.short(lost.name.clone()),
-                SessionEvent::Recalled(recall) => {
-                    recall.name = namespace.short(recall.name.clone())
-                }
-                SessionEvent::Ended(_) => {}
-            }
-            event
-        };
-        events.map_ok(without_prefix).boxed()
-    }
-
     /// The changes after a cursor.
     pub(crate) fn changes(&self, wanted: ChangeFilter, after: String) -> Events<FeedEvent> {
         let events = self.router.stream(CallKind::Repeatable, move |connection| {

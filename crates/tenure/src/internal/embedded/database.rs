@@ -84,7 +84,7 @@ impl From<tenure_database::OpenError> for ConnectError {
         let said = error.to_string();
         match error {
             OpenError::Store(_) => ConnectError::Unreachable(said),
-            OpenError::Foreign { .. } | OpenError::NewerFormat { .. } => {
+            OpenError::Foreign { .. } | OpenError::NewerFormat { .. } | OpenError::OlderFormat => {
                 ConnectError::Damaged(said)
             }
         }

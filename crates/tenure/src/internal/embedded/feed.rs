@@ -3,35 +3,24 @@
 use std::collections::VecDeque;
 
 use futures::StreamExt;
-use futures::stream;
+use futures::stream::{self, BoxStream};
 use tenure_api::ChangeFilter;
 use tenure_core::{Change, ListenerEvent, SessionId, Topic};
-use tenure_service::{Cursor, Event, Subscription};
+use tenure_service::{Cursor, Event, SessionEvent, Subscription};
 
 use super::Embedded;
 use crate::error::Refusal;
-use crate::internal::{Events, Failure, FeedEvent, SessionEvent};
+use crate::internal::{Events, Failure, FeedEvent};
 
 impl Embedded {
     /// The events of a session from now on.
-    pub(crate) fn session_events(&self, id: SessionId) -> Events<SessionEvent> {
+    pub(crate) fn session_events(&self, id: SessionId) -> BoxStream<'static, SessionEvent> {
         let backend = self.service.backend().clone();
         changes(backend.session_changes(id.into(), backend.cursor()))
             .filter_map(move |change| {
                 let backend = backend.clone();
-                async move {
-                    match backend.session_event(id, &change).await? {
-                        tenure_service::SessionEvent::Lost(lost) => Some(SessionEvent::Lost(lost)),
-                        tenure_service::SessionEvent::Recalled(recalled) => {
-                            Some(SessionEvent::Recalled(recalled))
-                        }
-                        tenure_service::SessionEvent::Ended(ended) => {
-                            Some(SessionEvent::Ended(ended.into()))
-                        }
-                    }
-                }
+                async move { backend.session_event(id, &change).await }
             })
-            .map(Ok)
             .boxed()
     }
 

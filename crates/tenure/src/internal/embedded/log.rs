@@ -29,9 +29,9 @@ impl Embedded {
     }
 }
 
-/// Only a server raises existing data to a version that the programs before version 5 refuse.
+/// Only a server raises existing data to a version that the last release cannot open.
 fn options_for(directory: PathBuf) -> Options {
-    let format_version = tenure_log::has_log(&directory).then_some(FormatVersion::END_DELAY);
+    let format_version = tenure_log::has_log(&directory).then_some(FormatVersion::OLDEST_WRITTEN);
     Options { format_version, ..Options::disk(directory) }
 }
 

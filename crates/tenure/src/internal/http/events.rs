@@ -5,15 +5,14 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tenure_api::{
-    ChangeEvent, ChangeFilter, ChangesQuery, EndedEvent, LostEvent, MessageEvent, RecalledEvent,
-    RecoveredEvent, ResourceFilter,
+    ChangeEvent, ChangeFilter, ChangesQuery, MessageEvent, RecoveredEvent, ResourceFilter,
 };
-use tenure_core::{ListenerEvent, Message, MessageData, SessionHandle, Topic};
+use tenure_core::{ListenerEvent, Message, MessageData, Topic};
 use tenure_runtime::Runtime;
 
 use super::{HttpCall, HttpConnection, OpenStream, paths};
 use crate::internal::url::encode;
-use crate::internal::{Events, Failure, FeedEvent, SessionEvent};
+use crate::internal::{Events, Failure, FeedEvent};
 
 /// A stream that is silent for this long is dead: the server sends a comment every 15 s.
 const SILENCE_MAX: Duration = Duration::from_secs(40);
@@ -111,14 +110,6 @@ impl Reading {
 }
 
 impl HttpConnection {
-    pub(crate) async fn session_events(
-        &self,
-        session: SessionHandle,
-    ) -> Result<Events<SessionEvent>, Failure> {
-        let call = HttpCall::get(format!("/v1/sessions/{}/events", session.id));
-        self.events(call.in_session(Some(session)), false, session_event).await
-    }
-
     pub(crate) async fn changes(
         &self,
         wanted: ChangeFilter,
@@ -170,7 +161,7 @@ impl HttpConnection {
 /// The query for the wanted changes. It has one prefix for all kinds: if they have different ones, the stream has more
 /// changes than wanted.
 fn query_for(wanted: &ChangeFilter, after: Option<String>) -> ChangesQuery {
-    let ChangeFilter { locks, rows, resources } = wanted;
+    let ChangeFilter { locks, rows, resources, .. } = wanted;
     let resources_begin = resources.as_ref().map(ResourceFilter::names);
     let kinds = [
         locks.as_ref().map(|_| "lock"),
@@ -180,29 +171,14 @@ fn query_for(wanted: &ChangeFilter, after: Option<String>) -> ChangesQuery {
     let all = [locks.as_ref(), rows.as_ref().map(|rows| &rows.keys), resources_begin.as_ref()];
     let mut prefixes = all.into_iter().flatten();
     let prefix = prefixes.next().filter(|first| prefixes.all(|prefix| prefix == *first));
-    ChangesQuery {
-        kind: Some(kinds.into_iter().flatten().collect::<Vec<_>>().join(",")),
-        table: rows.as_ref().and_then(|rows| rows.table.clone()),
-        topic: rows.as_ref().and_then(|rows| rows.topic.clone()),
-        prefix: prefix.filter(|prefix| !prefix.as_str().is_empty()).cloned(),
-        previous: rows.as_ref().filter(|rows| rows.previous).map(|_| true),
-        after,
-        hold: None,
-    }
-}
-
-fn session_event(event: ServerSentEvent) -> Option<SessionEvent> {
-    match event.name.as_str() {
-        "lost" => serde_json::from_str::<LostEvent>(&event.data).ok().map(SessionEvent::Lost),
-        "recalled" => {
-            serde_json::from_str::<RecalledEvent>(&event.data).ok().map(SessionEvent::Recalled)
-        }
-        "ended" => {
-            let ended = serde_json::from_str::<EndedEvent>(&event.data).ok()?;
-            Some(SessionEvent::Ended(ended.into()))
-        }
-        _ => None,
-    }
+    let mut query = ChangesQuery::default();
+    query.kind = Some(kinds.into_iter().flatten().collect::<Vec<_>>().join(","));
+    query.table = rows.as_ref().and_then(|rows| rows.table.clone());
+    query.topic = rows.as_ref().and_then(|rows| rows.topic.clone());
+    query.prefix = prefix.filter(|prefix| !prefix.as_str().is_empty()).cloned();
+    query.previous = rows.as_ref().filter(|rows| rows.previous).map(|_| true);
+    query.after = after;
+    query
 }
 
 fn feed_event(event: ServerSentEvent) -> Option<FeedEvent> {

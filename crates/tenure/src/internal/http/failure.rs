@@ -161,6 +161,17 @@ mod tests {
     }
 
     #[test]
+    fn an_unknown_field_means_that_the_server_is_too_old() {
+        let of_reason = |reason: &str| {
+            let problem = serde_json::json!({"type": "urn:tenure:bad_request", "title": "t", "status": 400,
+                "code": "bad_request", "field": "under", "reason": reason});
+            of(400, &problem.to_string())
+        };
+        assert_eq!(of_reason("unknown"), Failure::server_too_old());
+        assert!(matches!(of_reason("syntax"), Failure::Refused(_)));
+    }
+
+    #[test]
     fn a_held_lock_names_its_holder() {
         let json = r#"{"type":"urn:tenure:held","title":"t","status":409,"code":"held","acquired":false,
             "holders":[{"token":17,"mode":"exclusive","owner":"o-80","session":"s-Hk2v9","note":"ann@ci-3",

@@ -67,12 +67,9 @@ mod tests {
 
     #[test]
     fn a_query_has_what_is_set() {
-        let fields = LocksQuery {
-            prefix: Some(Prefix::new("a/ä").unwrap()),
-            limit: Some(5),
-            sort: Some(SortName::HeldFor),
-            ..LocksQuery::default()
-        };
+        let mut fields = LocksQuery::default();
+        (fields.prefix, fields.limit) = (Some(Prefix::new("a/ä").unwrap()), Some(5));
+        fields.sort = Some(SortName::HeldFor);
         let text = query("/v1/locks", &fields);
         for part in ["prefix=a%2F%C3%A4", "limit=5", "sort=held_for"] {
             assert!(text.contains(part), "{text}");

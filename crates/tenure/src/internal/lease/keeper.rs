@@ -3,9 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::StreamExt;
 use futures::future::BoxFuture;
-use tenure_api::{RenewRequest, Seconds, SessionRenewal};
+use tenure_api::Seconds;
 use tenure_core::budget::LATE;
 
 use super::{HeldGrant, SessionState, SharedLease, comparison, session_wait};
@@ -15,37 +14,25 @@ use crate::internal::calls::{KeepAlive, Renew};
 use crate::internal::cleanup::CleanupTask;
 #[cfg(feature = "simulation")]
 use crate::internal::injected_bug::InjectedBug;
-use crate::internal::retry::Backoff;
-use crate::internal::{Client, Denied, Failure, Obstacle, SessionEvent, logging};
+use crate::internal::{Client, Denied, Failure, logging};
 use crate::recall::Recall;
 
 /// Longest wait for the answer to one renewal.
 const RENEWAL_MAX: Duration = Duration::from_secs(10);
 /// A renewal is never late before this. A distant server would otherwise cost a connection for each one.
 const LATE_MIN: Duration = Duration::from_millis(250);
-/// Longest delay before the events of a draining server are requested again. The server ends early if no client has
-/// been connected for two seconds.
-const DRAIN_DELAY_MAX: Duration = Duration::from_secs(1);
-/// An event stream is normally open after this time.
-const STREAM_OPEN_MAX: Duration = Duration::from_millis(500);
 
-/// Keeps a session alive until it ends. With a cursor its news come from the session's wait, otherwise from a stream.
-pub(crate) fn keep_session(
-    client: &Arc<Client>,
-    session: &Arc<SessionState>,
-    cursor: Option<String>,
-) {
-    if cursor.is_some() {
-        session.waiters.enable();
-    }
+/// Keeps a session alive until it ends. Its news begin after `cursor`.
+pub(crate) fn keep_session(client: &Arc<Client>, session: &Arc<SessionState>, cursor: String) {
     let (own_client, session) = (client.clone(), session.clone());
     client.runtime.spawn(Box::pin(async move {
         let renew = || keep_alive(&own_client, &session);
         let receive = async {
-            if let Some(cursor) = cursor {
-                session_wait::run(&own_client, &session, cursor).await;
+            #[cfg(feature = "embedded")]
+            if let Some(backend) = own_client.connection().embedded() {
+                return super::session_events::run(&own_client, backend, &session).await;
             }
-            receive_events(&own_client, &session).await;
+            session_wait::run(&own_client, &session, cursor).await;
         };
         tokio::select! {
             biased;
@@ -114,7 +101,8 @@ pub(crate) fn keep_alive<'a>(client: &'a Client, session: &'a SessionState) -> R
         if let Some(end) = answer.as_ref().err().and_then(Failure::session_end) {
             session.end(end);
         }
-        let SessionRenewal { kept, compare, .. } = answer?;
+        let kept = answer?;
+        let compare = kept.compare;
         session.lease.update(|lease, now| {
             lease.renewed(sent, kept.valid_for.get());
             lease.renew_earlier(kept.ttl.get().saturating_sub(kept.expires_in.get()));
@@ -134,15 +122,15 @@ fn renew_grant<'a>(client: &'a Client, grant: &'a HeldGrant) -> Renewal<'a> {
     Box::pin(async move {
         let (sent, lease) = (client.now(), &grant.entry.lease);
         let tokens = lease.read(|lease, _| lease.tokens(grant.entry.id).to_vec());
-        let call = Renew(RenewRequest { ttl: Some(Seconds(lease.ttl)), ..grant.renewal() });
+        let mut call = Renew(grant.renewal());
+        call.0.ttl = Some(Seconds(lease.ttl));
         let answer = send(client, &call, lease.ttl).await;
         if let Some(Denied::Lost(reason)) = answer.as_ref().err().and_then(Failure::denial) {
             lease.update(|lease, _| lease.renewal_refused(reason));
         }
-        let renewal = answer?;
+        let renewed = answer?;
         lease.update(|lease, now| {
-            lease.check_renewed_tokens(&tokens, &renewal);
-            let renewed = renewal.renewed;
+            lease.check_renewed_tokens(&tokens, &renewed);
             lease.renewed(sent, renewed.valid_for.get());
             if let Some(view) = renewed.recall {
                 let recall = Recall::new(view.within, &view.reason, view.by.as_ref());
@@ -164,47 +152,4 @@ async fn send<C: Call>(client: &Client, call: &C, ttl: Duration) -> Result<C::An
     let answer =
         client.runtime.until(client.now() + at_most, client.send_in_background(call, late)).await;
     answer.unwrap_or_else(|| Err(client.unanswered("no answer to the renewal in time")))
-}
-
-async fn receive_events(client: &Client, session: &SessionState) {
-    let (mut backoff, mut was_open) = (Backoff::default(), false);
-    loop {
-        let mut events = client.session_events(session.handle);
-        let receiving = async {
-            while let Some(event) = events.next().await {
-                record(session, event?);
-                backoff.reset();
-            }
-            Ok::<(), Failure>(())
-        };
-        // Its answer has the events that happened between two streams. If it fails, the next regular one has them.
-        let catching_up = async {
-            if was_open {
-                client.runtime.sleep(STREAM_OPEN_MAX).await;
-                let _ = keep_alive(client, session).await;
-            }
-            std::future::pending().await
-        };
-        let ended = tokio::select! {
-            biased;
-            ended = receiving => ended,
-            never = catching_up => never,
-        };
-        was_open = true;
-        let mut delay = backoff.next(Duration::ZERO, client.runtime.random());
-        if ended.is_err_and(|failure| failure.is_of(Obstacle::Restart)) {
-            // The later the last renewal, the more time is left for the restart.
-            let _ = keep_alive(client, session).await;
-            delay = delay.min(DRAIN_DELAY_MAX);
-        }
-        client.runtime.sleep(delay).await;
-    }
-}
-
-fn record(session: &SessionState, event: SessionEvent) {
-    session.lease.update(|lease, now| match event {
-        SessionEvent::Lost(lost) => lease.report_loss(lost),
-        SessionEvent::Recalled(recalled) => lease.report_recall(&recalled, now),
-        SessionEvent::Ended(end) => lease.end(end),
-    });
 }

@@ -17,10 +17,10 @@ const WAIT_RETRY_DELAY_MAX: Duration = Duration::from_secs(1);
 /// Shortest time from a request that brought no news to the next one.
 const EMPTY_WAIT_MIN: Duration = Duration::from_millis(100);
 
-/// Sends one request after the other, unless the session is idle. Returns if a server is too old for them.
+/// Sends one request after the other, unless the session is idle. Never returns.
 pub(super) async fn run(client: &Arc<Client>, session: &Arc<SessionState>, mut cursor: String) {
     let mut backoff = Backoff::default();
-    while session.waiters.is_enabled() {
+    loop {
         session.used().await;
         // The client moves to another server only when that has responded.
         let hold = if backoff.failures() == 0 { WAIT_HOLD } else { Duration::ZERO };
@@ -75,7 +75,7 @@ fn record_failure(client: &Arc<Client>, session: &Arc<SessionState>, failure: &F
     } else if failure.is_of(Obstacle::Outage) {
         session.lease.update(|lease, _| lease.note_outage(failure.cause()));
     } else if failure.is_definitive() {
-        session.waiters.disable();
+        session.waiters.fail(failure);
     } else if failure.is_of_key() && !session.is_valid() {
         // The key was not replaced in time. The waiters get that error from their own requests.
         session.waiters.wake_all();

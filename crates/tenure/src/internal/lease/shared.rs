@@ -216,16 +216,16 @@ impl HeldGrant {
     /// A renewal that keeps its TTL and its note.
     pub(crate) fn renewal(&self) -> RenewRequest {
         let (name, lease) = (self.only_name.clone(), Some(self.secret));
-        RenewRequest { name, lease, ..RenewRequest::default() }
+        let mut request = RenewRequest::default();
+        (request.name, request.lease) = (name, lease);
+        request
     }
 
     pub(crate) fn release_request(&self) -> ReleaseRequest {
-        ReleaseRequest {
-            name: self.only_name.clone(),
-            lease: Some(self.secret),
-            request_id: self.release_id.clone(),
-            ..ReleaseRequest::default()
-        }
+        let mut request = ReleaseRequest::default();
+        (request.name, request.lease) = (self.only_name.clone(), Some(self.secret));
+        request.request_id = self.release_id.clone();
+        request
     }
 
     /// Tells its work to stop.

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
+use serde_json::{from_value, json};
 use tenure_api::LostName;
-use tenure_core::Reason;
 
 use super::*;
 
@@ -29,7 +29,12 @@ fn lock(text: &str) -> (LockName, Token) {
 
 fn loss(grant: &str, reason: LostName) -> LostEvent {
     let (name, token) = lock(grant);
-    LostEvent { name, token, reason, by: None, why: None }
+    from_value(json!({"name": name, "token": token, "reason": reason})).unwrap()
+}
+
+fn recall(grant: &str, within: f64, reason: &str) -> RecalledEvent {
+    let (name, token) = lock(grant);
+    from_value(json!({"name": name, "token": token, "within": within, "reason": reason})).unwrap()
 }
 
 fn describe(phase: Phase) -> &'static str {
@@ -62,9 +67,7 @@ fn run(script: &Path) {
             ["renewed", sent] => lease.renewed(at(number(sent)), TTL),
             ["lost", grant, reason] => lease.report_loss(loss(grant, LostName::named(reason))),
             ["recalled", grant, within, reason] => {
-                let ((name, token), reason) = (lock(grant), Reason::new(reason).unwrap());
-                let within = Seconds(Duration::from_secs_f64(number(within)));
-                lease.report_recall(&RecalledEvent { name, token, within, reason, by: None }, now);
+                lease.report_recall(&recall(grant, number(within), reason), now);
             }
             ["ended"] => lease.end(SessionEnd::Expired),
             ["released", grant] => lease.finish(ids[grant]),
@@ -145,11 +148,7 @@ fn a_short_ttl_keeps_most_of_its_time() {
 #[test]
 fn a_recall_can_overtake_its_grant() {
     let mut lease = machine(LeaseKind::Session);
-    let ((name, token), reason) = (lock("a/1"), Reason::new("deploy").unwrap());
-    lease.report_recall(
-        &RecalledEvent { name, token, within: Seconds(TTL), reason, by: None },
-        at(0.0),
-    );
+    lease.report_recall(&recall("a/1", TTL.as_secs_f64(), "deploy"), at(0.0));
     let id = lease.add_grant(vec![lock("a/1")], sent_at(0.0), at(5.0));
     assert!(matches!(lease.stop_notice(id), Some(Stop::Recalled(it)) if it.within == TTL / 2));
 }

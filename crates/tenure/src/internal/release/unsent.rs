@@ -1,7 +1,5 @@
 //! The releases of a session that are not sent yet.
 
-use std::sync::atomic::AtomicBool;
-
 use tenure_api::{ReleaseRequest, Released};
 use tokio::sync::{Semaphore, oneshot};
 
@@ -31,17 +29,11 @@ pub(super) struct Entry {
 
 pub(in crate::internal) struct UnsentReleases {
     pub(super) outbox: Outbox<Entry>,
-    /// Whether a server was too old for shared releases.
-    pub(super) lacks_route: AtomicBool,
     pub(super) replacements: Semaphore,
 }
 
 impl Default for UnsentReleases {
     fn default() -> Self {
-        UnsentReleases {
-            outbox: Outbox::default(),
-            lacks_route: AtomicBool::default(),
-            replacements: Semaphore::new(REPLACEMENTS_MAX),
-        }
+        UnsentReleases { outbox: Outbox::default(), replacements: Semaphore::new(REPLACEMENTS_MAX) }
     }
 }

@@ -146,7 +146,8 @@ pub(crate) async fn a_try_outlasts_a_surplus_grant(world: World) {
     let mut leases = Vec::new();
     for (name, owner) in [("a", "pool-x-0"), ("b", "pool-x-1")] {
         let (name, owner) = (LockName::new(name).ok(), tenure_core::Owner::new(owner).ok());
-        let request = AcquireRequest { name, owner, ..AcquireRequest::default() };
+        let mut request = AcquireRequest::default();
+        (request.name, request.owner) = (name, owner);
         leases.push(other.raw().acquire(request, None).await.unwrap().lease.unwrap());
     }
     server.proxy.refuse_websockets();

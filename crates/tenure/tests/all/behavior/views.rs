@@ -59,7 +59,8 @@ pub(crate) async fn an_unknown_cursor_is_a_gap(world: World) {
 pub(crate) async fn the_next_page_of_locks_continues_the_first(world: World) {
     let names = ["p/1", "p/2", "p/3", "q/1"];
     let _all = world.tenure.locks(names).acquire().await.unwrap();
-    let mut query = LocksQuery { limit: Some(2), ..LocksQuery::default() };
+    let mut query = LocksQuery::default();
+    query.limit = Some(2);
     let mut seen = Vec::new();
     loop {
         let page = world.tenure.list("p/", query.clone()).await.unwrap();
@@ -171,11 +172,8 @@ pub(crate) async fn a_task_that_is_running_at_the_limit_of_close_is_stopped(worl
 
 pub(crate) async fn raw_leases_are_not_renewed_or_released(world: World) {
     let name = LockName::new("by-hand").unwrap();
-    let request = AcquireRequest {
-        name: Some(name.clone()),
-        ttl: Some(Seconds::from_secs(60)),
-        ..AcquireRequest::default()
-    };
+    let mut request = AcquireRequest::default();
+    (request.name, request.ttl) = (Some(name.clone()), Some(Seconds::from_secs(60)));
     let raw = world.tenure.raw();
     let grant = raw.acquire(request, Some(Duration::ZERO)).await.unwrap();
     let lease = grant.lease.unwrap();
