@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use tenure::config::{self, ApiKey, Settings};
 use tenure::{Connect, Outage, Reachability, Tenure};
+use tenure_api::brief;
 use tenure_core::Note;
 use tenure_store::{PathResolver, UnclearPath};
 use tokio::runtime::Builder;
@@ -161,29 +162,33 @@ impl Connection {
         &self,
         calls: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
+        tokio::select! {
+            biased;
+            done = calls => done,
+            failure = self.late_outage() => Err(failure),
+        }
+    }
+
+    /// Resolves if there is an outage when the command's time is over, or later.
+    pub(crate) async fn late_outage(&self) -> Failure {
         // A little later than a first call gives up, whose error says more.
         let limit = self
             .limited_wait()
             .max(self.connect_timeout())
             .saturating_add(REACHABILITY_CHECK_INTERVAL);
-        let late_outage = async {
-            tokio::time::sleep(limit.saturating_sub(self.began.elapsed())).await;
-            loop {
-                match self.outage() {
-                    Some(outage) if outage.lasts >= OUTAGE_MIN => return outage,
-                    _ => tokio::time::sleep(REACHABILITY_CHECK_INTERVAL).await,
-                }
+        tokio::time::sleep(limit.saturating_sub(self.began.elapsed())).await;
+        let outage = loop {
+            match self.outage() {
+                Some(outage) if outage.lasts >= OUTAGE_MIN => break outage,
+                _ => tokio::time::sleep(REACHABILITY_CHECK_INTERVAL).await,
             }
         };
-        tokio::select! {
-            biased;
-            done = calls => done,
-            outage = late_outage => {
-                let (url, took) = (config::shown(self.url()), output::format_duration(self.began.elapsed()));
-                let why = format!("{url} is unavailable after {took}, and the outcome is unknown: {}", outage.why);
-                Err(Failure::new(Exit::Unavailable, why))
-            }
-        }
+        let (url, took) = (config::shown(self.url()), brief(self.began.elapsed()));
+        let why = format!(
+            "{url} is unavailable after {took}, and the outcome is unknown: {}",
+            outage.why
+        );
+        Failure::new(Exit::Unavailable, why)
     }
 
     /// The settings from all sources.
@@ -276,17 +281,19 @@ impl Connection {
         if self.out.quiet {
             return std::future::pending().await;
         }
-        let mut is_reported = false;
+        let (mut is_reported, mut responses) = (false, 0);
         loop {
             tokio::time::sleep(REACHABILITY_CHECK_INTERVAL).await;
             let (requests, renewals) =
                 (self.reachability.of_requests(), self.reachability.of_renewals());
             let Some(outage) = requests.as_ref().or(renewals.as_ref()) else {
-                if std::mem::take(&mut is_reported) {
+                // An open request may seem to wait for its lock, although its server is frozen.
+                if self.reachability.responses() > responses && std::mem::take(&mut is_reported) {
                     output::print_message("the server responds again");
                 }
                 continue;
             };
+            responses = self.reachability.responses();
             // Locks that cannot be renewed will be lost, so this is reported early.
             let is_held = requests.is_none().then_some(self.session_ttl).flatten();
             let quiet =

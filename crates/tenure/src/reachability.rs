@@ -46,6 +46,7 @@ struct OutageTracker {
     /// The open calls: when each began, and whether the server may hold it.
     under_way: BTreeMap<u64, (Moment, bool)>,
     next: u64,
+    responses: u64,
 }
 
 /// An open call.
@@ -64,6 +65,12 @@ impl Reachability {
     /// The outage that prevents renewals of locks and sessions now; `None`: they are answered.
     pub fn of_renewals(&self) -> Option<Outage> {
         self.0.renewals.lock().outage(self.now())
+    }
+
+    /// How many requests and renewals the server has served so far.
+    pub fn responses(&self) -> u64 {
+        let of_requests = self.0.requests.lock().responses;
+        of_requests + self.0.renewals.lock().responses
     }
 
     /// Has to be called before anything is recorded.
@@ -124,6 +131,7 @@ impl OutageTracker {
             let since = self.failing.as_ref().map_or(since, |(since, _)| *since);
             (since, why)
         });
+        self.responses += u64::from(self.failing.is_none() && failure != Some(&Failure::closed()));
     }
 
     fn outage(&self, now: Moment) -> Option<Outage> {

@@ -2,19 +2,20 @@
 
 mod other_run;
 
+use std::cell::Cell;
 use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use tenure::{Attempt, Grant, Held, JobNotice, Once, Tenure};
-use tenure_api::{JobOutcome, JobStart, SkipName};
+use tenure::{Attempt, Grant, JobNotice, Once, Tenure};
+use tenure_api::{JobOutcome, JobStart, SkipName, brief};
 use tokio::time::Instant;
 
 use crate::acquire;
 use crate::arguments::{self, Global, Name, WaitLimit};
 use crate::failure::{Exit, Failure};
 use crate::job_options::{self, JobOptions, describe_wait, with_flag_names};
-use crate::output::{self, Output, messages};
+use crate::output::{self, Output};
 use crate::supervised_command::{self, Signals, SupervisedJob};
 use other_run::Liveness;
 
@@ -79,15 +80,21 @@ pub(crate) struct OnceArgs {
 pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
     job_options::refuse_shell_word(&arguments.command[0])?;
     let connection = job_options::connection("once", &arguments.command, global)?;
-    let connection =
-        connection.waiting(arguments.wait.map_or(WaitLimit::Unlimited, WaitLimit::AtMost));
+    let connection = connection.waiting(arguments.wait.map_or(WaitLimit::None, WaitLimit::AtMost));
     let act = async |tenure: &Tenure, signals: &mut Signals| {
-        let starting = connection.within_time_limit(arguments.start(tenure, connection.out()));
+        let has_response = Cell::new(false);
+        let starting = arguments.start(tenure, &has_response, connection.out());
+        let late_outage = async {
+            let failure = connection.late_outage().await;
+            // Without --wait, a start that the server has told to wait outlasts an outage.
+            (arguments.wait.is_some() || !has_response.get()).then_some(failure)
+        };
         let (grant, zone) = tokio::select! {
             // A signal that has arrived before the command begins gives the turn back.
             biased;
             signal = signals.next_fatal() => return Err(Failure::silent(Exit::signalled(signal))),
             started = starting => started?,
+            Some(failure) = late_outage => return Err(failure),
         };
         let job = SupervisedJob {
             scheduled_at: job_options::scheduled_at(&grant, &zone),
@@ -101,20 +108,25 @@ pub(crate) fn run(arguments: OnceArgs, global: &Global) -> Result<(), Failure> {
 
 impl OnceArgs {
     /// Returns the grant of the run, and the zone of its schedule.
-    async fn start(&self, tenure: &Tenure, out: &Output) -> Result<(Grant, String), Failure> {
+    async fn start(
+        &self,
+        tenure: &Tenure,
+        has_response: &Cell<bool>,
+        out: &Output,
+    ) -> Result<(Grant, String), Failure> {
         if !self.rerun {
             job_options::delay_if_program_is_missing(&self.command[0], out).await;
         }
         let print = |text: &str| output::print_message(&output::clean(&with_flag_names(text)));
         let (mut last, mut first_run_warning) = (JobStart::default(), None);
-        // A server that names no zone applies UTC.
         let (mut zone, began) = ("UTC".to_owned(), Instant::now());
         let observe = |notice| match notice {
             JobNotice::TimeZone(name) => zone = name,
             JobNotice::PlanWarning(_) if out.quiet => {}
             JobNotice::PlanWarning(text) if !self.explains(out) => first_run_warning = Some(text),
-            JobNotice::PlanWarning(text) | JobNotice::IgnoredOption(text) => print(&text),
+            JobNotice::PlanWarning(text) => print(&text),
             JobNotice::Response(response) => {
+                has_response.set(true);
                 let waits = describe_wait(&response)
                     .filter(|_| self.explains(out) && last.message.is_none());
                 let warning =
@@ -138,9 +150,9 @@ impl OnceArgs {
                 acquire::report_grant(&grant, out);
                 Ok((grant, zone))
             }
-            Attempt::Held(held) => {
+            Attempt::Held(_) => {
                 self.check_other_run(tenure, &last, began, out).await?;
-                Err(self.skip(last, &held, out))
+                Err(self.skip(last, out))
             }
         }
     }
@@ -162,7 +174,7 @@ impl OnceArgs {
             return Ok(());
         }
         if self.explains(out) || liveness == Liveness::ProcessGone && !out.quiet {
-            let longest = output::format_duration(limit.min(run.expires_in.get()));
+            let longest = brief(limit.min(run.expires_in.get()));
             output::print_message(&format!(
                 "{name} has a run that may have been killed; waiting up to {longest} to find out"
             ));
@@ -184,19 +196,13 @@ impl OnceArgs {
         !out.quiet && (out.verbose || self.rerun || output::is_stderr_terminal())
     }
 
-    fn skip(&self, response: JobStart, held: &Held, out: &Output) -> Failure {
+    fn skip(&self, response: JobStart, out: &Output) -> Failure {
         let has_failed = response.failed == Some(true);
         let exit = Exit::Given(if has_failed { self.failed_exit_code } else { self.conflict });
-        // A server without jobs gives no reason, and no warning if the last run had a longer interval.
-        let is_unexpected =
-            response.message.is_none() && !out.quiet && Some(held.opens_in) > self.every;
-        if !self.explains(out) && !is_unexpected {
-            return Failure::silent(exit);
+        match response.message.filter(|_| self.explains(out)) {
+            Some(reason) => Failure::new(exit, with_flag_names(&reason)),
+            None => Failure::silent(exit),
         }
-        let reason = response.message.unwrap_or_else(|| {
-            format!("{} is skipped: {}", self.name.clone().get(), messages::describe_conflict(held))
-        });
-        Failure::new(exit, with_flag_names(&reason))
     }
 
     fn request<'a>(&self, tenure: &'a Tenure) -> Once<'a> {

@@ -1,5 +1,7 @@
 //! Servers that are unavailable for a while or do not exist.
 
+use std::net::TcpListener;
+
 use rustix::process::Signal;
 
 use crate::server::{Process, Server, TENURE, children, eventually, is_running, run};
@@ -128,6 +130,33 @@ fn unreachable_server_is_reported_with_a_hint() {
     assert_eq!(done.code, 69, "{}", done.stderr);
     assert!(done.stderr.contains("tenure serve"), "{}", done.stderr);
     assert_eq!(done.stderr.lines().count(), 1, "{}", done.stderr);
+}
+
+#[test]
+fn silent_server_is_not_reported_as_responding() {
+    let mut server = Server::start();
+    server.stdout_of(&["acquire", "x", "--ttl", "1h"]);
+    let line = "-v acquire x --ttl=5s --wait=6s --connect-timeout=1s";
+    let mut waiter = Process::start(&mut server.tenure(line.split(' ')));
+    server.await_waiters("x", 1);
+    server.kill();
+    waiter.wait_for_error("waiting for the server");
+    let _silent = TcpListener::bind(server.url.trim_start_matches("http://")).unwrap();
+    let done = waiter.end();
+    assert!(done.code == 69 && !done.stderr.contains("responds again"), "{}", done.stderr);
+}
+
+#[test]
+fn once_without_a_wait_has_the_time_limit_of_the_command() {
+    let server = Server::start();
+    // A missing program delays the start, so the server can stop after its first response.
+    let line = "once x --every=1h --connect-timeout=1s -- ./missing";
+    let mut job = Process::start(&mut server.tenure(line.split(' ')));
+    job.wait_for_error("is missing");
+    server.signal(Signal::STOP);
+    let done = job.end();
+    server.signal(Signal::CONT);
+    assert!(done.code == 69 && done.stderr.contains("is unavailable after"), "{}", done.stderr);
 }
 
 #[test]

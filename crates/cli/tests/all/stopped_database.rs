@@ -47,6 +47,7 @@ fn time_limits_do_not_add_up() {
         "acquire b --wait=6s --connect-timeout=5s --request-id=pipeline-1",
         "release c d e --any --request-id=pipeline-1 --connect-timeout=6s",
         "once b --every=1h --wait=6s --connect-timeout=5s -- true",
+        "once b --every=1h --connect-timeout=6s -- true",
     ];
     let began = Instant::now();
     let commands = lines.map(|line| Process::start(&mut server.tenure(line.split(' '))));
