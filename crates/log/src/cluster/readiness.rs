@@ -4,6 +4,8 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tenure_core::FormatVersion;
+
 use super::context::{ClusterContext, NO_QUORUM_AFTER};
 use crate::fault::Fault;
 use crate::monitor::STALL_MAX;
@@ -48,7 +50,8 @@ impl ClusterContext {
             Some(self.why_no_quorum())
         } else if let Some(leader) = self.unreachable_leader() {
             Some(Fault::LeaderUnreachable(leader))
-        } else if delay >= STALL_MAX {
+        } else if delay >= STALL_MAX || self.state_machine.format() == FormatVersion::FIRST {
+            // The first format is that of a new node which has not applied its first entries.
             Some(Fault::Behind)
         } else if self.has_old_format() {
             Some(Fault::OldFormat)
