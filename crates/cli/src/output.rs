@@ -12,6 +12,7 @@ use std::io::{self, IsTerminal, Write};
 use rustix::termios::tcgetwinsize;
 use serde::Serialize;
 use tenure_core::Prefix;
+pub(crate) use tenure_server::shell_word;
 use unicode_width::UnicodeWidthStr;
 
 use crate::failure::Failure;
@@ -340,15 +341,6 @@ pub(crate) fn count(number: usize, thing: &str) -> String {
     if number == 1 { format!("1 {thing}") } else { format!("{number} {thing}s") }
 }
 
-/// The text as one word of a POSIX shell.
-pub(crate) fn shell_word(text: &str) -> String {
-    let plain = |b: u8| b.is_ascii_alphanumeric() || b"-_./:@,+=".contains(&b);
-    if !text.is_empty() && text.bytes().all(plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -374,13 +366,6 @@ mod tests {
             formatted,
             ["1st", "2nd", "3rd", "4th", "11th", "12th", "13th", "21st", "112th"]
         );
-    }
-
-    #[test]
-    fn shell_words_are_quoted() {
-        assert_eq!(shell_word("deploy/eu-1"), "deploy/eu-1");
-        assert_eq!(shell_word("it's $HOME"), r"'it'\''s $HOME'");
-        assert_eq!(shell_word(""), "''");
     }
 
     #[test]

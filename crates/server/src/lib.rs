@@ -53,6 +53,7 @@ mod request_kind;
 mod restore;
 mod routes;
 mod serve;
+mod shell;
 #[cfg(feature = "short-timers")]
 mod short_timers;
 mod stream;
@@ -73,3 +74,4 @@ pub use logging::print_notices;
 pub use restore::{RestoreFailed, check_backup, restore};
 pub use routes::router;
 pub use serve::{Exit, Service, StartError, check, serve, warnings};
+pub use shell::shell_word;

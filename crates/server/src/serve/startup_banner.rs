@@ -146,11 +146,7 @@ fn client_environment(config: &Config, service: &Service, scheme: &str) -> Vec<S
 /// The absolute path, quoted for a shell.
 fn shell_path(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let path = path.display().to_string();
-    if path.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:@,+=".contains(&byte)) {
-        return path;
-    }
-    format!("'{}'", path.replace('\'', r"'\''"))
+    crate::shell_word(&path.display().to_string())
 }
 
 /// The address with a name from the certificate.
