@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use serde::Serialize;
-use tenure::{Admin, Error, Refusal, SERVER_TOO_OLD, Tenure};
+use tenure::{Admin, Error, Refusal, Tenure};
 use tenure_api::{
     Code, Incident, IncidentsQuery, JobStateName, JobView, JobsQuery, LockView, PurposeName,
 };
@@ -135,13 +135,8 @@ pub(super) async fn read_late(
     let mut query = JobsQuery::default();
     (query.prefix, query.state) =
         (Prefix::new(prefix).ok(), Some("failed,overdue,hung".to_owned()));
-    match read_all(tenure.admin(), query).await {
-        // A server of 0.7.0 has no jobs while it writes a format version below 6.
-        Err(Error::NotSupported { capability }) if capability != SERVER_TOO_OLD => {
-            Ok(BTreeMap::new())
-        }
-        jobs => Ok(jobs?.into_iter().map(|job| (job.name, job.state)).collect()),
-    }
+    let jobs = read_all(tenure.admin(), query).await?;
+    Ok(jobs.into_iter().map(|job| (job.name, job.state)).collect())
 }
 
 async fn list(admin: Admin<'_>, filter: JobFilter, out: &Output) -> Result<(), Failure> {

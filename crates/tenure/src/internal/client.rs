@@ -96,13 +96,13 @@ impl Client {
         self.router.explain(Failure::Unknown(why.into()))
     }
 
-    /// A failure after [`Client::close`].
     /// The connection that calls go to first.
     #[cfg(feature = "embedded")]
     pub(crate) fn connection(&self) -> Arc<super::connection::Connection> {
         self.router.current().connection
     }
 
+    /// A failure after [`Client::close`].
     pub(crate) fn check_open(&self) -> Result<(), Failure> {
         if *self.is_closed.borrow() { Err(Failure::closed()) } else { Ok(()) }
     }
