@@ -1,8 +1,14 @@
 //! Tests of the last release that use only public names, and that the present version does not pass.
 
-/// A script for `sed`. Two Rust tests return a value from the `run` of a job, which takes only work without a result.
-pub(super) const RESULTS_OF_RUNS: &str =
-    r#"/\.once(\|Turn::Ran/{s/"done"\|"had it already"/()/;s/|| 7)/|| ())/;s/Ran(7)/Ran(())/}"#;
+/// A script for `sed` that takes the changelog's steps in the Rust tests. The `run` of a job takes only work without a result,
+/// requests have no literals, and a rotation takes a request.
+pub(super) const RUST_UPGRADE_STEPS: &str = r#"
+/\.once(\|Turn::Ran/{s/"done"\|"had it already"/()/;s/|| 7)/|| ())/;s/Ran(7)/Ran(())/}
+s/AcquireRequest { name, owner, .* };/{ let mut it = AcquireRequest::default(); (it.name, it.owner) = (name, owner); it };/
+s/LocksQuery { limit: Some(2), .* };/LocksQuery::default(); query.limit = Some(2);/
+/let request = AcquireRequest {$/,/};/{s/let request = .*/let mut request = AcquireRequest::default();/;s/\(name\|ttl\): \(.*\),/request.\1 = \2;/;/\.\.Acq\|};/d}
+s/rotate_key(name, Some(Duration::ZERO))/rotate_key(name, { let mut it = tenure_api::RotateRequest::default(); it.overlap = Some(tenure_api::Seconds::ZERO); it })/
+"#;
 
 /// Python tests of behaviour that 0.8.0 has changed: see CHANGELOG.md.
 pub(super) const OUTDATED_PYTHON_TESTS: &[&str] = &[

@@ -7,7 +7,7 @@ use std::process::Command;
 use super::baseline::{Baseline, RELEASE, read};
 use super::deselected::{
     OUTDATED_GO_TESTS, OUTDATED_JAVA_TESTS, OUTDATED_PYTHON_TESTS, OUTDATED_TYPESCRIPT_TESTS,
-    RESULTS_OF_RUNS,
+    RUST_UPGRADE_STEPS,
 };
 use super::{Extent, install_suite};
 use crate::step::{
@@ -58,7 +58,8 @@ pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<Pat
         let old = source.join(library.directory);
         remove.arg(&old).env("GOFLAGS", "-buildvcs=false");
         run_command(remove)?;
-        find(&old, &["-name", "*.rs", "-exec", "sed", "-i", RESULTS_OF_RUNS, "{}", "+"]).map(drop)
+        find(&old, &["-name", "*.rs", "-exec", "sed", "-i", RUST_UPGRADE_STEPS, "{}", "+"])
+            .map(drop)
     })
 }
 
