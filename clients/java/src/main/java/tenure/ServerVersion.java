@@ -20,9 +20,9 @@ final class ServerVersion {
     /** Takes only responses of Tenure. A session that is dropped here has no locks, and expires. */
     static Response check(Request request, Response response) {
         if (!response.isSuccess()) {
-            return response.status() == 404 && FIRST_ROUTES.matcher(request.path()).matches()
-                    ? response
-                    : checkError(response);
+            boolean isWrongPath = response.status() == 404
+                    && FIRST_ROUTES.matcher(request.path()).matches();
+            return isWrongPath ? response : checkError(response);
         }
         boolean lacksField = (request.path().equals("/v1/sessions") && !response.has("cursor"))
                 || (PLAN.matcher(request.path()).matches() && !response.has("hold"));
