@@ -49,8 +49,8 @@ impl Client {
 
     async fn convert_by_lease(&self, want: &Want, grant: &Grant, mode: Mode) {
         let name = want.name.clone();
-        let wait = Some(Seconds(UPGRADE_WAIT));
-        let request = ConvertRequest { lease: grant.lease(), mode, wait, hold: None };
+        let mut request = ConvertRequest::new(grant.lease(), mode);
+        request.wait = Some(Seconds(UPGRADE_WAIT));
         let convert = move |node: Node, backend: Arc<dyn Backend>| async move {
             let service = Service::with_runtime(backend, Arc::new(NoHost), Arc::new(node));
             service.convert(&identity(), name, request, None).await.is_ok()

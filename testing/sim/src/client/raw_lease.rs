@@ -103,14 +103,13 @@ pub(super) struct NoHost;
 impl Host for NoHost {}
 
 fn request(task: &LockTask) -> AcquireRequest {
-    AcquireRequest {
-        locks: Some(task.wants.iter().map(wanted).collect()),
-        ttl: Some(Seconds(task.ttl)),
-        owner: Some(Owner::new(&task.name).expect("a short text")),
-        lock_delay: Some(Seconds(task.lock_delay)),
-        request_id: Some(id(task)),
-        ..AcquireRequest::default()
-    }
+    let mut request = AcquireRequest::default();
+    request.locks = Some(task.wants.iter().map(wanted).collect());
+    request.ttl = Some(Seconds(task.ttl));
+    request.owner = Some(Owner::new(&task.name).expect("a short text"));
+    request.lock_delay = Some(Seconds(task.lock_delay));
+    request.request_id = Some(id(task));
+    request
 }
 
 fn id(task: &LockTask) -> RequestId {
@@ -118,10 +117,11 @@ fn id(task: &LockTask) -> RequestId {
 }
 
 fn wanted(want: &Want) -> Wanted {
-    let (mode, permits, weight) = match want.claim {
+    let mut wanted = Wanted::new(want.name.clone());
+    (wanted.mode, wanted.permits, wanted.weight) = match want.claim {
         Claim::Exclusive => (None, None, None),
         Claim::Shared => (Some(Mode::Shared), None, None),
         Claim::Permits { permits, weight } => (None, Some(permits.get()), Some(weight.get())),
     };
-    Wanted { name: want.name.clone(), mode, permits, weight }
+    wanted
 }
