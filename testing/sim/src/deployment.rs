@@ -201,7 +201,7 @@ impl Deployment {
     ) -> Result<Answer, SubmitError> {
         let deployment = self.clone();
         let answering = move |node: Node, backend: Arc<dyn Backend>| async move {
-            let host = RequestHost::new(deployment, node, backend.format_version());
+            let host = RequestHost::new(deployment, node);
             let number = host.submitting(&command);
             let reply = match command {
                 Command::KeepAlive { session } => backend.keep_alive_periodically(session),

@@ -11,7 +11,6 @@ use futures::future::BoxFuture;
 use tenure_core::FormatVersion;
 use tenure_service::Backend;
 
-pub(crate) use cluster::OLDEST_FORMAT;
 pub use cluster::{CLUSTER_BUGS, Clusters, Founder};
 pub use database::{Databases, LOCK_BUGS, NESTING_BUGS, REDIS_KEY_BUGS, RESOURCE_BUGS, TABLE_BUGS};
 pub use record::{

@@ -21,6 +21,7 @@ use crate::store::SimStore;
 use crate::world::{Node, Pauses, World};
 use parking_lot::Mutex;
 use state::{RunState, start_server};
+use tenure_core::FormatVersion;
 
 pub use plan::{FaultLevel, Plan};
 
@@ -132,8 +133,8 @@ impl RunState {
     fn prepare(&self) {
         let behind = u64::try_from(self.faults.stale_by.as_micros()).expect("a span of a run");
         self.checker.expect_reads_behind(behind);
-        if let Some((format, _)) = self.drawn.upgrade {
-            self.factory.set_format(format);
+        if self.drawn.upgrade.is_some() {
+            self.factory.set_format(FormatVersion::OLDEST_WRITTEN);
         }
         if let Some(founder) = self.drawn.founder {
             self.factory.cluster().expect("only a cluster grows").begin_with(founder);

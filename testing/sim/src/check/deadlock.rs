@@ -4,8 +4,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tenure_core::FormatVersion;
-
 use super::violation::{Finding, violated};
 use crate::engine::record::LockRecord;
 use crate::world::NodeId;
@@ -41,8 +39,6 @@ struct NestedRequest {
     /// The owner of the lock under which it was sent.
     outer: Option<String>,
     servers: BTreeSet<NodeId>,
-    /// Whether a server may have dropped its outer lock, because format version 1 has none.
-    may_lack_outer: bool,
     /// Its copies that a server may still execute.
     unanswered: usize,
     answered_at: u64,
@@ -65,18 +61,17 @@ impl Deadlocks {
         Deadlocks { detection, requests: BTreeMap::new(), in_cycle_since: BTreeMap::new() }
     }
 
-    /// A request has reached a server, which has this format version.
+    /// A request has reached a server.
     pub(crate) fn submitted(
         &mut self,
         owner: &str,
         lock: &str,
         outer: Option<&str>,
-        (server, format): (NodeId, FormatVersion),
+        server: NodeId,
     ) -> Finding {
         let request = self.requests.entry(owner.to_owned()).or_default();
         (request.lock, request.outer) = (lock.to_owned(), outer.map(str::to_owned));
         request.servers.insert(server);
-        request.may_lack_outer |= outer.is_some() && format < FormatVersion::NESTING;
         request.unanswered += 1;
         Ok(())
     }
@@ -130,7 +125,7 @@ impl Deadlocks {
     fn must_be_refused(&self, owner: &str) -> bool {
         let servers = &self.requests[owner].servers;
         let is_known = |it: &NestedRequest| match &self.detection {
-            Detection::Complete => !it.may_lack_outer,
+            Detection::Complete => true,
             Detection::AtServers(all) if servers.is_subset(all) => it.servers.is_subset(all),
             Detection::AtServers(_) => servers.len() == 1 && it.servers == *servers,
             Detection::Optional => false,

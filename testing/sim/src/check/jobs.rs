@@ -66,7 +66,7 @@ struct JobGrant {
     /// When its run was committed, at the latest. The grant of a place comes before that.
     committed_at: u64,
     is_broken: bool,
-    /// What a server has said about its run. Below format version 6 none does, and only the last run is recorded later.
+    /// What a server has said about its run. `None` for a plain lock, a place in the queue, or a lost answer.
     kind: Option<RunKind>,
     scheduled_at: Option<WallTime>,
     run: Option<Run>,
@@ -138,7 +138,8 @@ impl Jobs {
             return violated(JOBS, format!("the run {token} of `{}` began twice", request.job));
         }
         match grant.kind {
-            None | Some(RunKind::Scheduled) => self.has_own_period(request, token),
+            None => violated(JOBS, format!("{request:?} runs as {token}, which no server started")),
+            Some(RunKind::Scheduled) => self.has_own_period(request, token),
             Some(RunKind::Retry) => self.job(request.job).may_retry(request, token),
             Some(RunKind::Rerun) => self.job(request.job).use_rerun(request, token),
         }
@@ -188,7 +189,7 @@ impl Jobs {
         for (token, grant) in self.job(&view.name).grants.range(oldest..) {
             let has_begun = grant.run.as_ref().is_some_and(|run| run.began_at < sent_at);
             let is_listed = view.runs.iter().any(|run| run.token.get() == *token);
-            if has_begun && grant.kind.is_some() && !is_listed {
+            if has_begun && !is_listed {
                 return violated(JOBS, format!("the run {token} is missing in {view:?}"));
             }
         }
@@ -197,11 +198,11 @@ impl Jobs {
 
     /// Checks a scheduled run against the others. They may have begun in another order than that of their tokens.
     fn has_own_period(&self, request: JobRequest, token: u64) -> Finding {
-        let JobHistory { grants, reruns_allowed, .. } = &self.by_name[request.job];
+        let grants = &self.by_name[request.job].grants;
         if request.has_calendar && !self.is_in_its_period(&grants[&token], request) {
             return violated(JOBS, format!("a run is outside its period: {:?}", grants[&token]));
         }
-        let is_scheduled = |grant: &JobGrant| grant.kind.is_none_or(|it| it == RunKind::Scheduled);
+        let is_scheduled = |grant: &JobGrant| grant.kind == Some(RunKind::Scheduled);
         for (other, _) in grants.iter().filter(|(other, it)| **other != token && is_scheduled(it)) {
             let (first, second) = (&grants[other.min(&token)], &grants[other.max(&token)]);
             let (Some(run), Some(_)) = (&first.run, &second.run) else { continue };
@@ -212,9 +213,7 @@ impl Jobs {
                     self.latest_date(second.committed_at) + PERIOD_ERROR_MAX < due
                 }
             };
-            let may_be_rerun =
-                *reruns_allowed > 0 && (first.kind.is_none() || second.kind.is_none());
-            if is_same_period && !may_be_rerun {
+            if is_same_period {
                 return violated(JOBS, format!("two runs in one period: {first:?}, {second:?}"));
             }
         }
@@ -297,41 +296,8 @@ impl JobGrant {
             _ if run.and_then(|run| run.reported) == Some(outcome) => true,
             _ if is_confirmed => false,
             JobOutcome::Running | JobOutcome::Lost => true,
-            // A client that has found no jobs at a server reports a run that has not begun as stopped. The history of a lock
-            // shows a lost one in the same way.
-            JobOutcome::Stopped => self.is_broken || self.kind.is_none(),
-            // If such a client never got its grant, or its report never arrived, the end of its session is a plain release.
-            JobOutcome::Finished => {
-                self.kind.is_none() && run.is_none_or(|it| it.reported.is_some())
-            }
+            JobOutcome::Stopped => self.is_broken,
             _ => false,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stopped_run_may_be_listed_as_finished_only_if_a_server_without_jobs_missed_the_report() {
-        let request = JobRequest {
-            job: "a",
-            has_calendar: false,
-            retries: 0,
-            is_rerun: false,
-            is_scheduler: false,
-            sent_at: 0,
-        };
-        for (kind, reported, confirmed_at, is_allowed) in [
-            (None, Some(JobOutcome::Stopped), None, true),
-            (None, Some(JobOutcome::Stopped), Some(1), false),
-            (None, None, None, false),
-            (Some(RunKind::Scheduled), Some(JobOutcome::Stopped), None, false),
-        ] {
-            let run = Some(Run { request, began_at: 0, reported, confirmed_at });
-            let grant = JobGrant { kind, run, ..JobGrant::default() };
-            assert_eq!(grant.may_have(JobOutcome::Finished, 2), is_allowed, "{grant:?}");
         }
     }
 }

@@ -65,10 +65,7 @@ impl CheckerState {
             self.tokens.committed(name, &before, &record)?;
             self.check_requests(|it| it.committed(name, &before, &record))?;
             self.check_workload(name, &record, now)?;
-            // The delay of an earlier client's run holds back waiters, but no start. It may begin in this write.
-            if !(self.jobs.is_some() && (before.is_shut || record.is_shut)) {
-                fairness::queue_is_kept(name, &before, &record, &self.disconnected)?;
-            }
+            fairness::queue_is_kept(name, &before, &record, &self.disconnected)?;
             for waiter in record.queue.iter().filter(|waiter| waiter.absent) {
                 self.disconnected.remove(waiter.owner.as_str());
             }
@@ -233,44 +230,6 @@ impl CheckerState {
             SessionEnd::Closed | SessionEnd::Unknown => {
                 self.beliefs.session_has_no_believer(id, now)
             }
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tenure_core::Claim;
-
-    use super::*;
-    use crate::engine::record::{ChangeRecord, HolderRecord, WaiterRecord};
-
-    /// A run has just got the lock, and another client waits.
-    fn with_run(number: u64, is_shut: bool) -> LockRecord {
-        let owner: Owner = format!("once-{number}").parse().unwrap();
-        let token = Token::new(number);
-        let claim = Claim::Exclusive;
-        let granted = ChangeRecord {
-            action: Action::Granted,
-            owner: Some(owner.clone()),
-            token: Some(token),
-            is_forced: false,
-        };
-        LockRecord {
-            holders: vec![HolderRecord { owner, token, claim, is_in_session: true }],
-            queue: vec![WaiterRecord { owner: "waiter".parse().unwrap(), claim, absent: false }],
-            has_upgrade: false,
-            is_shut,
-            changes: vec![granted],
-        }
-    }
-
-    #[test]
-    fn start_may_pass_a_waiter_in_the_write_in_which_a_delay_begins() {
-        for is_shut in [true, false] {
-            let jobs = Some(Jobs::new(Vec::new(), 0));
-            let mut state = CheckerState { jobs, ..CheckerState::default() };
-            state.lock_written("a", with_run(1, false), 0).unwrap();
-            assert_eq!(state.lock_written("a", with_run(2, is_shut), 1).is_ok(), is_shut);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure::api::{JobDue, JobOutcome, WaitForJobRequest};
 use tenure::{AcquireError, Attempt, Error, Grant, Once, RunError, RunOutcome, Tenure, Turn};
-use tenure_core::{Claim, FormatVersion, Want};
+use tenure_core::{Claim, Want};
 
 use super::locks::Tokens;
 use super::{Client, Ending, GrantLifetime, LOCKS, LockTask, lock};
@@ -59,10 +59,7 @@ impl Client {
     /// Starts each job until it runs, when there are no faults and no other clients. Returns a job that never does.
     pub(crate) async fn find_stuck_job(&self) -> Option<&'static str> {
         let tenure = self.connect().await;
-        let mut backends = (0..self.deployment.servers()).map(|it| self.deployment.backend(it));
-        let has_calendars =
-            backends.all(|it| it.is_some_and(|it| it.format_version() >= FormatVersion::JOBS));
-        for job in JOBS.into_iter().filter(|job| has_calendars || *job == JOBS[0]) {
+        for job in JOBS {
             if !self.runs_soon(&tenure, job).await {
                 return Some(job);
             }
@@ -199,7 +196,7 @@ impl Client {
     fn note_error(&self, error: &Error) {
         match error {
             Error::NotSupported { .. } => {
-                self.deployment.world.count("requests above the format version");
+                self.deployment.checker.report("bug", format!("a start is rejected: {error}"));
             }
             _ => self.note_failure(error),
         }

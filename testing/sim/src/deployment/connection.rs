@@ -111,8 +111,7 @@ impl Link for Connection {
             let Addresses { deployment, client, .. } = connection.addresses;
             let at_server = deployment.clone();
             let serve = move |node: Node, backend: Arc<dyn Backend>| {
-                let host =
-                    Arc::new(RequestHost::new(at_server, node.clone(), backend.format_version()));
+                let host = Arc::new(RequestHost::new(at_server, node.clone()));
                 work(Service::with_runtime(backend, host, Arc::new(node)))
             };
             let exchange = deployment.exchange(&client, peer.server, serve);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_core::job::{RunKind, StartAnswer};
 use tenure_core::{
-    Answer, Cancel, Command, FormatVersion, Granted, GrantedLock, Life, Note, Refusal, RequestName,
-    SessionEnd, SessionId, SubmitError,
+    Answer, Cancel, Command, Granted, GrantedLock, Life, Note, Refusal, RequestName, SessionEnd,
+    SessionId, SubmitError,
 };
 use tenure_service::{CountedEvent, Host, LostWriteKind};
 
@@ -25,8 +25,6 @@ pub(super) struct RequestHost {
     node: Node,
     /// When the request arrived, in true time.
     arrived: u64,
-    /// The format version that its server had then.
-    format: FormatVersion,
     /// One for each of its commands.
     subjects: Mutex<Vec<Subject>>,
     /// By owner, how long each of its acquires in the queue had waited when it arrived.
@@ -38,7 +36,7 @@ pub(super) struct RequestHost {
 enum Subject {
     Acquire {
         owner: String,
-        /// The lock, if it is only one. `None` also for the start of a job, which a free lock can refuse.
+        /// The lock, if it is only one.
         lock: Option<String>,
     },
     Cancel(Box<Cancel>),
@@ -73,7 +71,7 @@ impl Host for RequestHost {
                     checker.requested(note.as_str(), &owner);
                 }
                 let lock = match acquire.wants.as_slice() {
-                    [only] if acquire.at_least.is_zero() => Some(only.name.as_str().to_owned()),
+                    [only] => Some(only.name.as_str().to_owned()),
                     _ => None,
                 };
                 if let Some(lock) = &lock {
@@ -149,15 +147,15 @@ impl Host for RequestHost {
 
 impl RequestHost {
     /// The host of a request that arrives at this node now.
-    pub(super) fn new(deployment: Deployment, node: Node, format: FormatVersion) -> Self {
+    pub(super) fn new(deployment: Deployment, node: Node) -> Self {
         let arrived = deployment.world.now();
         let subjects = Mutex::default();
-        RequestHost { deployment, node, arrived, format, subjects, queued: Mutex::default() }
+        RequestHost { deployment, node, arrived, subjects, queued: Mutex::default() }
     }
 
     fn report_nesting(&self, owner: &str, lock: &str, note: Option<&Note>) {
         let outer = note.and_then(|note| note.as_str().strip_prefix(OUTER_OWNER_PREFIX));
-        let server = (self.node.id(), self.format);
+        let server = self.node.id();
         self.deployment.checker.check_deadlocks(|it, _| it.submitted(owner, lock, outer, server));
     }
 

@@ -104,7 +104,6 @@ impl Execution {
             Ok(Some(_)) => action.counted(),
             Ok(None) if holder.is_none() => "keys that exist already",
             Ok(None) => "keys that changed after the read",
-            Err(error) if error.code == Code::NotSupported => "requests above the format version",
             Err(error) if error.code == Code::Unknown => "answered unknown",
             Err(_) => "answered unavailable",
         });
@@ -113,7 +112,7 @@ impl Execution {
                 self.check(|key, now| key.write_acknowledged(name, token.get(), now))
             }
             Err(error) if error.code == Code::Unknown => {}
-            Err(error) if !matches!(error.code, Code::NotSupported | Code::Unavailable) => {
+            Err(error) if error.code != Code::Unavailable => {
                 self.deployment.checker.report("bug", format!("{name} is rejected: {error:?}"));
             }
             Ok(None) | Err(_) => self.check(|key, _| key.write_failed(name)),

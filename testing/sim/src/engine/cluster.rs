@@ -57,8 +57,6 @@ const CHANGES_KEPT: usize = 12;
 const REPLACEMENT_ID_OFFSET: u64 = 10;
 /// The longest normal delay of a message between nodes.
 const MESSAGE_DELAY_MAX: Duration = Duration::from_millis(12);
-/// The oldest program that a node may run. The checks of waiting clients need its commands.
-pub(crate) const OLDEST_FORMAT: FormatVersion = FormatVersion::NESTING;
 /// How often a node starts without an upgrade to the latest program.
 const OLDER_PROGRAMS_PER_MILLE: u64 = 300;
 
@@ -243,7 +241,11 @@ impl ClusterState {
             // The nodes of the cluster are the first that a run adds.
             number: id.0 as u64 + 1,
             disk: FaultDisk::default(),
-            format_max: if joins_later { FormatVersion::LATEST } else { OLDEST_FORMAT },
+            format_max: if joins_later {
+                FormatVersion::LATEST
+            } else {
+                FormatVersion::OLDEST_WRITTEN
+            },
         });
         member.format_max =
             member.format_max.max(settings.format.unwrap_or_else(|| self.random_format()));
@@ -252,11 +254,10 @@ impl ClusterState {
     }
 
     fn random_format(&self) -> FormatVersion {
-        let older_count = FormatVersion::LATEST.get() - OLDEST_FORMAT.get();
-        self.world.with_rng(|rng| match rng.chance(OLDER_PROGRAMS_PER_MILLE) {
-            true => FormatVersion::new(OLDEST_FORMAT.get() + rng.below(older_count)),
+        match self.world.with_rng(|rng| rng.chance(OLDER_PROGRAMS_PER_MILLE)) {
+            true => FormatVersion::OLDEST_WRITTEN,
             false => FormatVersion::LATEST,
-        })
+        }
     }
 }
 
@@ -352,6 +353,10 @@ impl Simulation for ClusterRuntime {
         let (format, known) = (machine.format(), self.members.lock()[&id].format_max);
         if format > known {
             let what = format!("node {} knows format version {known}, and got {format}", id.0 + 1);
+            self.checker.report("G4", what);
+        }
+        if format < FormatVersion::OLDEST_WRITTEN && !changes.is_empty() {
+            let what = format!("node {} made {changes:?} at format version {format}", id.0 + 1);
             self.checker.report("G4", what);
         }
         if self.settings.lock().replays_to_cut.remove(&id) {

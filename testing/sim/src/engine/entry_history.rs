@@ -44,7 +44,7 @@ impl EntryHistory {
         let mut highest = self.format.lock();
         let before = *highest;
         *highest = before.max(format);
-        FormatVersion::FIRST < before && before < format
+        FormatVersion::OLDEST_WRITTEN <= before && before < format
     }
 
     fn report_changes(&self, machine: &Machine, changes: &[Change]) {

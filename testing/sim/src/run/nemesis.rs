@@ -56,7 +56,7 @@ pub(super) fn start(state: &RunState, drawn: &Drawn) {
     if let Some(longest) = drawn.database_crashes {
         crash_database(state, drawn.clone(), longest);
     }
-    if let Some((_, at)) = drawn.upgrade {
+    if let Some(at) = drawn.upgrade {
         upgrade::begin_at(state, at);
     }
     if let Some(founder) = drawn.founder {

@@ -3,13 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tenure_core::FormatVersion;
-
 use crate::client::{LibraryBug, TaskLimits, WorkloadKind};
 use crate::deployment::ClientNetwork;
-use crate::engine::{
-    ClusterBug, Clusters, Databases, EngineFactory, Founder, InjectedBug, OLDEST_FORMAT, Scope,
-};
+use crate::engine::{ClusterBug, Clusters, Databases, EngineFactory, Founder, InjectedBug, Scope};
 use crate::rng::Rng;
 use crate::store::{DriverBug, Faults};
 use crate::world::{Clock, Pauses, World};
@@ -144,8 +140,8 @@ pub(super) struct Drawn {
     pub(super) lost_disks: Option<Duration>,
     /// When the nodes of a cluster lose each other for ten minutes.
     pub(super) blackout: Option<Duration>,
-    /// The format version at the beginning, and when the upgrade to the latest begins.
-    pub(super) upgrade: Option<(FormatVersion, Duration)>,
+    /// When an operator begins to upgrade the servers, which start with the oldest format version that is written.
+    pub(super) upgrade: Option<Duration>,
     /// Set if the cluster begins as one node.
     pub(super) founder: Option<Founder>,
     clocks_apart: u64,
@@ -199,10 +195,11 @@ impl Plan {
         // Not in a cluster: its nodes exchange so many messages meanwhile that the run would take too long, and they
         // store nothing idle for a limited time.
         let can_rest =
-            self.nodes.is_none() && !is_live && !self.lost_writes && !self.needs_formats();
+            self.nodes.is_none() && !is_live && !self.lost_writes && !self.has_upgrades();
         let long_rest = (can_rest && !self.crowded && rng.chance(80)).then(|| seconds(3 * 3600));
         let can_black_out = has_faults && self.nodes.is_some();
         let blackout = (can_black_out && rng.chance(30)).then(|| rng.span(seconds(5), seconds(40)));
+        let is_upgraded = has_faults && self.has_upgrades() && rng.chance(600);
         let dark = if blackout.is_some() { BLACKOUT } else { Duration::ZERO };
         let one_in = if has_faults { *rng.pick(&[0, 200, 1_000, 4_000]) } else { 0 };
         // Health checks during a long rest would take most of the steps.
@@ -241,15 +238,15 @@ impl Plan {
             changes: if can_change { every(rng, [0, 15, 40]) } else { None },
             lost_disks: self.lost_disks.then_some(seconds(6)),
             operators: if self.operators { every(rng, [0, 0, 10]) } else { None },
-            upgrade: (has_faults && self.needs_formats()).then(|| draw_upgrade(rng)).flatten(),
+            upgrade: is_upgraded.then(|| rng.span(seconds(1), seconds(20))),
             founder: self.grows.then(|| *rng.pick(&[Founder::SingleNode, Founder::ClusterOfOne])),
             clocks_apart: self.clocks_apart,
             dates_apart: self.draw_dates_apart(rng),
         }
     }
 
-    /// Whether the requests of the clients depend on the format version. These clients take no long rest.
-    fn needs_formats(&self) -> bool {
+    /// Whether an operator may upgrade the servers under this workload. Its clients take no long rest.
+    fn has_upgrades(&self) -> bool {
         use WorkloadKind::{Jobs, NestedLocks, RedisKeys};
         matches!(self.workload, NestedLocks | Jobs | RedisKeys)
     }
@@ -369,12 +366,4 @@ impl Drawn {
 
 fn has_tables(workload: WorkloadKind) -> bool {
     matches!(workload, WorkloadKind::Rows | WorkloadKind::Resources)
-}
-
-/// Returns `None` for a run without an upgrade by an operator.
-fn draw_upgrade(rng: &mut Rng) -> Option<(FormatVersion, Duration)> {
-    let first =
-        FormatVersion::new(rng.between(OLDEST_FORMAT.get(), FormatVersion::LATEST.get() - 1));
-    let at = rng.span(Duration::from_secs(1), Duration::from_secs(20));
-    rng.chance(600).then_some((first, at))
 }

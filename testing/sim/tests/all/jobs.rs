@@ -17,7 +17,6 @@ fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
             "client crashes",
             "format versions raised",
             "server crashes",
-            "requests above the format version",
             "reruns",
             "retries",
             "runs after a wait in the queue",

@@ -20,7 +20,6 @@ fn survive_faults(all_seeds: u64, nodes: Option<usize>) {
             "server crashes",
             "keys extended by token",
             "keys shortened",
-            "requests above the format version",
         ])
         .often_have(&[
             "grants expired",
