@@ -108,7 +108,7 @@ async fn hold_in_session(run: &Run) -> Outcome<String> {
     Ok(keep_session(run, session).await)
 }
 
-/// Keeps a wait open without a lock, as the libraries of earlier releases do.
+/// Keeps a wait open without a lock.
 async fn stay_idle(run: &Run) -> Outcome<String> {
     Ok(keep_session(run, run.shop.open_session(TTL).await?).await)
 }

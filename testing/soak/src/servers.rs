@@ -56,7 +56,7 @@ impl Server {
         storage: &Storage,
     ) -> Outcome<Vec<Self>> {
         let directory = options.output.join(setup.to_string());
-        let config = config(options, &directory)?;
+        let config = config(options);
         let create = |index: usize| {
             let home = directory.join(format!("server-{}", index + 1));
             let mut process = TenureServer::new(&home, &config)?;
@@ -125,7 +125,7 @@ pub(crate) fn program(path: &Path, key: &str) -> Command {
     command
 }
 
-fn config(options: &Options, directory: &Path) -> Outcome<String> {
+fn config(options: &Options) -> String {
     let Limits { connections, waiters, sessions, session_waits } = Limits::of(options);
     let timer = options.timer_seconds;
     let config = format!(
@@ -133,14 +133,10 @@ fn config(options: &Options, directory: &Path) -> Outcome<String> {
     );
     // The new program must serve the old clients with its default limits.
     if options.upgrade_from.is_some() {
-        return Ok(config);
+        return config;
     }
-    let config = format!(
-        "{config}connections = {connections}\nwaiters = {waiters}\nsessions = {sessions}\n"
-    );
-    let newer = format!("{config}session_waits = {session_waits}\n");
-    // Earlier releases reject that setting.
-    let mut check = program(&options.program, OPERATOR_KEY);
-    TenureServer::new(directory, &newer)?.add_settings(&mut check).arg("--check");
-    Ok(if check.output()?.status.success() { newer } else { config })
+    format!(
+        "{config}connections = {connections}\nwaiters = {waiters}\nsessions = {sessions}\n\
+         session_waits = {session_waits}\n"
+    )
 }

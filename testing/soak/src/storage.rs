@@ -109,15 +109,6 @@ impl Storage {
         Ok(sum_of_metric(&etcd.members[0].metrics()?, "etcd_mvcc_db_total_size_in_use_in_bytes"))
     }
 
-    /// The version of PostgreSQL's tables.
-    pub(crate) fn read_table_version(&self) -> Outcome<String> {
-        let Storage::Postgres(postgres, name) = self else {
-            return Err("this storage is no PostgreSQL".into());
-        };
-        let version = postgres.sql(name, "SELECT value FROM tenure.meta WHERE name = 'version'")?;
-        Ok(version.trim().to_owned())
-    }
-
     /// The records of a database whose keys begin with `prefix`.
     pub(crate) fn count_records(&self, prefix: &str) -> Outcome<f64> {
         match self {

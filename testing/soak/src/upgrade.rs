@@ -12,12 +12,10 @@ use crate::client::{TTL, eventually, lock_path, number, repeat, require, text};
 use crate::options::Setup;
 use crate::run::Run;
 use crate::servers::{OPERATOR_KEY, Server, program};
-use crate::storage::Storage;
 use crate::{Outcome, holders, programs};
 
 /// Orders between two looks at whether the upgrade has ended.
 const ORDERS_PER_BATCH: usize = 200;
-const POSTGRES_TABLE_VERSION: &str = "2";
 
 /// Replaces the first program of all servers. Ends at the first step that fails, as an operator would.
 pub(crate) async fn check(run: &Run) -> Outcome {
@@ -56,11 +54,6 @@ async fn follow_steps(run: &Run) -> Outcome {
     }
     run.begin_phase("last orders");
     check_format_version(run, "is the latest", new).await;
-    if run.setup == Setup::Postgres {
-        let version = run.query(Storage::read_table_version).await?;
-        let is_latest = require(version == POSTGRES_TABLE_VERSION, format!("they have {version}"));
-        run.check_in_phase("the tables have the latest version", is_latest);
-    }
     // Real time: a lock whose renewals have no effect is lost only after its TTL.
     sleep(TTL).await;
     check_programs(run).await;

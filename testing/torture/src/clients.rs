@@ -27,7 +27,7 @@ const LOCKS: u64 = 8;
 const SEMAPHORES: u64 = 2;
 const PERMITS: u32 = 3;
 const LOCK_CLIENTS: u32 = 10;
-/// The route of each client that takes locks in sessions. The libraries use that of the lock only with older servers.
+/// The route of each client that takes locks in sessions.
 const SESSION_CLIENTS: [Route; 4] = [Route::Lock, Route::Session, Route::Session, Route::Session];
 const ROW_CLIENTS: u32 = 2;
 const FEED_CLIENTS: u32 = 2;

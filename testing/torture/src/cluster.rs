@@ -33,8 +33,6 @@ const CHANGE_MAX: Duration = Duration::from_secs(30);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How often the nodes are asked for the leader.
 const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The format version of the last programs that do not report theirs.
-const UNREPORTED_FORMAT_VERSION: u64 = 4;
 
 /// How the nodes are set up.
 #[derive(Clone, Debug)]
@@ -319,5 +317,6 @@ fn highest_format_version(program: &Path) -> Result<u64, Error> {
     let output = Command::new(program).args(["version", "--json"]).output();
     let output = output.map_err(|error| Error::new(program.display().to_string(), error))?;
     let version: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
-    Ok(version["format_version_max"].as_u64().unwrap_or(UNREPORTED_FORMAT_VERSION))
+    let highest = version["format_version_max"].as_u64();
+    highest.ok_or_else(|| Error::new(program.display().to_string(), "it reports no format version"))
 }

@@ -154,8 +154,8 @@ pub enum Answer {
     Waiting,
     /// A grant or a session was extended.
     Prolonged { promised: Span },
-    /// A session was opened. A server without the session's wait returns no cursor.
-    Opened { session: String, promised: Span, cursor: Option<String> },
+    /// A session was opened.
+    Opened { session: String, promised: Span, cursor: String },
     /// The response to a session's wait.
     Updates(Updates),
     /// A grant was released, a request cancelled or a session ended. `released`: a lock was held until then.

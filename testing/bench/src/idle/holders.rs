@@ -56,8 +56,6 @@ struct Grant {
 
 #[derive(Deserialize)]
 struct Renewal {
-    /// An earlier version has no comparisons.
-    #[serde(default)]
     compare: bool,
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::Violation;
 use super::grants::Grants;
-use crate::history::{Answer, Call, Change, History, Operation, Span, Subject};
+use crate::history::{Answer, Call, Change, History, Operation, Subject};
 
 /// What one reader received, change by change, with the response that contained each.
 #[derive(Debug, Default)]
@@ -131,7 +131,7 @@ fn agreement(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (change, call) in readers(history).into_values().flat_map(|reader| reader.received) {
         let (before, response) = *known.entry(place_of(change)).or_insert((change, call));
-        if comparable(before) != comparable(change) {
+        if without_cursor(before) != without_cursor(change) {
             let what =
                 format!("two changes are at {}: {before:?} and {change:?}", place_of(change));
             violations.push(Violation::new("G7", what, &[response, call]));
@@ -140,13 +140,8 @@ fn agreement(history: &History) -> Vec<Violation> {
     violations
 }
 
-/// Without the cursor. A wait that begins and ends in one batch is reported as 1 µs by some versions, and as none by others.
-fn comparable(change: &Change) -> Change {
-    let mut change = Change { cursor: String::new(), ..change.clone() };
-    if let Subject::Lock { waited, .. } = &mut change.subject {
-        *waited = Span(1).max(*waited);
-    }
-    change
+fn without_cursor(change: &Change) -> Change {
+    Change { cursor: String::new(), ..change.clone() }
 }
 
 /// G7 and G4: everything that was acknowledged is in the feed.

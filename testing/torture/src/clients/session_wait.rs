@@ -175,8 +175,6 @@ impl Client {
                 Answer::Waiting => caller.must_send = false,
                 Answer::Unknown { .. } => caller.has_open_attempt = true,
                 Answer::Unavailable { .. } | Answer::Unsent => {}
-                // This node has an earlier version without the route.
-                Answer::Refused { code } if code == "not_found" => {}
                 Answer::Lost { code, .. } if code == "session_ended" => session.has_ended = true,
                 _ if caller.has_open_attempt => caller.gives_up_at = Instant::now(),
                 _ => continue,

@@ -13,7 +13,7 @@ impl Client {
         while !self.is_over() {
             let ttl = self.any_span(2_000, 5_000);
             match self.call_any_node(Operation::OpenSession { ttl }).await {
-                Answer::Opened { session, cursor: Some(cursor), .. } if route == Route::Session => {
+                Answer::Opened { session, cursor, .. } if route == Route::Session => {
                     self.live_with_wait(session, cursor, ttl).await;
                 }
                 Answer::Opened { session, .. } => self.live_with_held_requests(session, ttl).await,

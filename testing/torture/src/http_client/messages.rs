@@ -177,7 +177,7 @@ impl Secrets {
             Operation::OpenSession { .. } => {
                 let session = text(&body["id"]);
                 self.keep(session.clone(), &body["session"]);
-                let cursor = body["cursor"].as_str().map(str::to_owned);
+                let cursor = body["cursor"].as_str()?.to_owned();
                 Answer::Opened { session, promised: promised()?, cursor }
             }
             Operation::Wait { session, .. } => Answer::Updates(self.updates(session, body)?),

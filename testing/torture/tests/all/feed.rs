@@ -57,7 +57,7 @@ fn different_changes_at_one_position_are_found() {
 }
 
 #[test]
-fn nodes_may_report_a_wait_within_one_batch_as_none() {
+fn different_waits_of_one_change_are_found() {
     let reports = |waits: [u64; 2]| {
         let [first, second] = waits.map(|micros| {
             let (name, note) = ("a".to_owned(), Some("a-1".to_owned()));
@@ -69,10 +69,8 @@ fn nodes_may_report_a_wait_within_one_batch_as_none() {
             .received(8, 50, first)
             .received(9, 50, second)
     };
-    reports([0, 1]).passes();
-    reports([1, 0]).passes();
-    assert_eq!(reports([0, 2]).breaks(), ["G7"]);
-    assert_eq!(reports([1, 2]).breaks(), ["G7"]);
+    reports([1, 1]).passes();
+    assert_eq!(reports([0, 1]).breaks(), ["G7"]);
 }
 
 #[test]
