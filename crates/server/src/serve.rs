@@ -161,10 +161,7 @@ fn database_exit(error: &tenure_database::OpenError) -> Exit {
 pub fn check(config: &Config) -> Result<(), StartError> {
     Tls::load(config)?;
     secret::check_for_cluster(config)?;
-    if config.api_key.is_some() {
-        secret::keys(config, false)?;
-    }
-    Ok(())
+    secret::given(config).map(drop)
 }
 
 /// Warnings about a configuration with which a server can start.

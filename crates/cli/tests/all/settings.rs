@@ -103,6 +103,16 @@ fn empty_variable_for_the_store_is_refused() {
 }
 
 #[test]
+fn start_with_an_invalid_key_does_not_open_the_data() {
+    let home = Home::new();
+    let serve =
+        ["serve", "--config=/dev/null", "--listen=127.0.0.1:0", "--data=new", "--api-key=a b"];
+    let done = run(&mut home.tenure("work", &serve));
+    assert!(done.code == 64 && done.stderr.contains("api-key"), "{}", done.stderr);
+    assert!(!std::fs::exists(home.path("work/new")).unwrap());
+}
+
+#[test]
 fn empty_node_that_lists_only_itself_needs_the_flag() {
     let home = Home::new();
     home.write("etc/tenure.toml", "");

@@ -24,17 +24,23 @@ pub(crate) struct Secret {
     pub(crate) new: bool,
 }
 
+/// The key of the flag, the variable or the file that they name.
+pub(super) fn given(config: &Config) -> Result<Option<Secret>, StartError> {
+    config.api_key.as_ref().map(|key| given_key(key, config.weak_keys)).transpose()
+}
+
 /// The configured keys, and the one among them that is known in plain text. If there is none at all, one is created
 /// in the data directory, unless `others` (created at run time) exist and its file is gone: then an operator has
 /// removed it. Servers over a database and nodes of a cluster create none, because each would create its own.
 pub(super) fn keys(
     config: &Config,
+    given: Option<Secret>,
     others: bool,
 ) -> Result<(Vec<KeyConfig>, Option<Secret>), StartError> {
     let mut keys = config.keys.clone();
     let is_one_of_many = config.store.is_some() || config.cluster.is_some();
-    let secret = match &config.api_key {
-        Some(given) => Some(given_key(given, config.weak_keys)?),
+    let secret = match given {
+        Some(given) => Some(given),
         None if !keys.is_empty() => None,
         None if is_one_of_many && others => None,
         None if is_one_of_many => return Err(no_key().into()),

@@ -72,6 +72,8 @@ impl Service {
         Box::pin(async move {
             let tls = Tls::load(&config)?.map(Arc::new);
             secret::check_for_cluster(&config)?;
+            // Before the data is opened, which can raise its format version.
+            let given_key = secret::given(&config)?;
             let is_new = log_settings(&config, tls.as_deref());
             let listeners = bind_listeners(&config).await?;
             let zmq_listener = config.zmq.as_ref().map(bind_zmq).transpose()?;
@@ -84,7 +86,7 @@ impl Service {
             };
             let (backend, observed, run_time_keys) =
                 respond_while_starting(&listeners, tls.as_ref(), &faults, opening).await?;
-            let (fixed, secret) = secret::keys(&config, !run_time_keys.is_empty())?;
+            let (fixed, secret) = secret::keys(&config, given_key, !run_time_keys.is_empty())?;
             secret::warn_without_operator(&fixed, &run_time_keys);
             let keys = Keys::new(fixed, metrics.clone());
             keys.replace_run_time(run_time_keys);
@@ -194,7 +196,7 @@ impl Service {
         }
         let fresh = Config::load(&self.config.overrides).map_err(StartError::from);
         let fresh = fresh.and_then(|config| {
-            let (keys, _) = secret::keys(&config, true)?;
+            let (keys, _) = secret::keys(&config, secret::given(&config)?, true)?;
             Ok((config, keys))
         });
         match fresh {
