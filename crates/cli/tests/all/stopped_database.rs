@@ -58,6 +58,16 @@ fn time_limits_do_not_add_up() {
 }
 
 #[test]
+fn long_wait_is_not_followed_by_the_connect_timeout() {
+    let (postgres, server) = start();
+    postgres.stop().unwrap();
+    let began = Instant::now();
+    let done = run(&mut server.tenure(["lock", "b", "--wait=20s", "--", "true"]));
+    let took = began.elapsed().as_secs();
+    assert!(done.code == 69 && (20..25).contains(&took), "{took} s, {}", done.stderr);
+}
+
+#[test]
 fn silent_server_is_given_up_at_the_time_limit() {
     let server = Server::start();
     server.signal(Signal::STOP);
