@@ -7,7 +7,7 @@ pub(super) const RUST_UPGRADE_STEPS: &str = r#"
 s/AcquireRequest { name, owner, .* };/{ let mut it = AcquireRequest::default(); (it.name, it.owner) = (name, owner); it };/
 s/LocksQuery { limit: Some(2), .* };/LocksQuery::default(); query.limit = Some(2);/
 /let request = AcquireRequest {$/,/};/{s/let request = .*/let mut request = AcquireRequest::default();/;s/\(name\|ttl\): \(.*\),/request.\1 = \2;/;/\.\.Acq\|};/d}
-s/rotate_key(name, Some(Duration::ZERO))/rotate_key(name, { let mut it = tenure_api::RotateRequest::default(); it.overlap = Some(tenure_api::Seconds::ZERO); it })/
+s/rotate_key(name, Some(Duration::ZERO))/rotate_key(name, { let mut it = tenure::api::RotateRequest::default(); it.overlap = Some(tenure::api::Seconds::ZERO); it })/
 "#;
 
 /// Python tests of behaviour that 0.8.0 has changed: see CHANGELOG.md.

@@ -49,7 +49,7 @@ pub(crate) fn is_redundant(root: &Path, part: &str) -> bool {
 /// A copy of the baseline without the private tests of a library.
 pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<PathBuf, String> {
     let (suite, name) = (install_suite(baseline)?, format!("tests-{}", library.language));
-    baseline.make_once(&name, &baseline.suite_digest()?, |_| {
+    baseline.make_once(&name, &(baseline.suite_digest()? + RUST_UPGRADE_STEPS), |_| {
         let mut remove = suite.module(&["public_tests", library.language]);
         let source = baseline.extract(&name)?;
         if library.language == GO.language {
