@@ -23,7 +23,7 @@ VARYING = {
 VARYING_FIELDS = {
     *("cursor", "owner", "since_request", "idle_for", "last_seen", "ended_ago", "held", "held_for", "waited"),
     *("expected_in", "expires_in", "opens_in", "valid_for", "wait_left", "within", "longest_wait", "oldest_wait"),
-    *("grants", "releases", "expiries", "revision", "commit"),
+    *("grants", "releases", "expiries", "revision", "commit", "duration"),
     *("format_version", "format_version_allowed", "format_version_max"),
 }
 

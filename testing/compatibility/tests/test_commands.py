@@ -12,7 +12,7 @@ from shell import Shell
 
 LINES = Path(__file__).with_name("commands.txt").read_text().splitlines()
 COMMANDS = [line.split(" ", 1) for line in LINES if line and not line.startswith("#")]
-# Their output can gain lines, and columns at the end.
+# Their output can gain lines, and columns at the end. So can that of `--export`.
 GROWING = ("tenure version", "tenure status", "tenure cluster status")
 
 Transcript = list[tuple[int, str]]
@@ -44,7 +44,7 @@ def test_result_is_the_same(before: Transcript, after: Transcript, index: int) -
     assert old_status == new_status == int(status)
     if "--json" in line:
         assert fields(old_text) - fields(new_text) == set()
-    elif line in GROWING:
+    elif line in GROWING or "--export" in line:
         # One iterator for all, so that the order counts.
         new_lines = (new.split() for new in masked(new_text).splitlines())
         for words in map(str.split, masked(old_text).splitlines()):
