@@ -227,6 +227,7 @@ fn report_stop(id: &str, stop: &Stop) {
 fn report_error(id: &str, error: &Error) {
     match error {
         Error::Refused(refusal) => println!("error {id} {}", refusal.code),
+        Error::NotSupported { .. } => println!("error {id} not_supported {error}"),
         Error::SessionEnded(SessionEnd::Closed) => println!("error {id} closed"),
         Error::SessionEnded(_) => println!("error {id} session_ended"),
         _ => println!("error {id} unavailable {error}"),
