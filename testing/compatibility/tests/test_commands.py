@@ -12,8 +12,10 @@ from shell import Shell
 
 LINES = Path(__file__).with_name("commands.txt").read_text().splitlines()
 COMMANDS = [line.split(" ", 1) for line in LINES if line and not line.startswith("#")]
-# Their output can gain lines, and columns at the end. So can that of `--export`.
+# Their output can gain lines, and columns at the end.
 GROWING = ("tenure version", "tenure status", "tenure cluster status")
+# The one line that `--export` has gained since the last release.
+NEW_EXPORT = "export TENURE_FULL_NAME=held\n"
 
 Transcript = list[tuple[int, str]]
 
@@ -44,10 +46,10 @@ def test_result_is_the_same(before: Transcript, after: Transcript, index: int) -
     assert old_status == new_status == int(status)
     if "--json" in line:
         assert fields(old_text) - fields(new_text) == set()
-    elif line in GROWING or "--export" in line:
+    elif line in GROWING:
         # One iterator for all, so that the order counts.
         new_lines = (new.split() for new in masked(new_text).splitlines())
         for words in map(str.split, masked(old_text).splitlines()):
             assert any(new[: len(words)] == words for new in new_lines), f"{words} is not in:\n{new_text}"
     else:
-        assert masked(new_text) == masked(old_text)
+        assert masked(new_text.replace(NEW_EXPORT, "")) == masked(old_text)
