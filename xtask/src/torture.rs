@@ -108,7 +108,8 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
                 run_command(debug_run(root, &options))
             })?;
             let faults = "--database=postgres --fault=db-slow --fault=db-full --sync-millis=300";
-            let size = "--histories=2 --side-by-side=2 --seconds=30 --nodes=2 --holders=200";
+            // One at a time: after a stall, the holders and servers of one history take a processor and a half.
+            let size = "--histories=2 --seconds=30 --nodes=2 --holders=200";
             run_command(debug_run(root, &format!("{faults} {size} {seed} --only-holders")))?;
             let size = "--side-by-side=2 --seconds=15 --holders=20 --only-holders";
             LOST_MEMBERS
