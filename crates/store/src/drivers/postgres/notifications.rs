@@ -23,7 +23,7 @@ use tokio::time::timeout_at;
 
 /// Time between two notifications of one store: they serialise the commits that contain them.
 const NOTIFY_INTERVAL: Duration = Duration::from_millis(10);
-/// Delay before the next attempt to listen.
+/// Delay before the next attempt to listen or to notify.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
 /// After this time without notifications, the connection is checked.
 const IDLE_MAX: Duration = Duration::from_secs(15);
@@ -83,8 +83,10 @@ impl Notifier {
 
 async fn send_pending(shared: Arc<Shared<Postgres>>) {
     while let Some(counters) = shared.tables.notifier.take_message() {
-        // If it fails, watches find the change at their next check.
-        let _ = send(&shared, counters).await;
+        if send(&shared, counters).await.is_err() {
+            // Watches find the change at their next check. A full database would refuse a login after each write.
+            tokio::time::sleep(jittered(RETRY_DELAY)).await;
+        }
         let _ = timeout(NOTIFY_INTERVAL, shared.tables.notifier.urgent.notified()).await;
     }
 }
