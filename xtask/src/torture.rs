@@ -69,6 +69,8 @@ const LOST_MEMBERS: [&str; 3] = [
     "--database=zookeeper --fault=db-freeze-follower",
     "--database=redis --fault=db-freeze-leader",
 ];
+/// The databases that lose writes with their default settings.
+const LOSSY_DATABASES: [&str; 4] = ["postgres", "mariadb", "redis --unreplicated", "redis"];
 /// More than a check over one database uses, so that no two turns share a seed.
 const SEEDS_PER_TURN: usize = 100;
 
@@ -111,6 +113,13 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
             // One at a time: after a stall, the holders and servers of one history take a processor and a half.
             let size = "--histories=2 --seconds=30 --nodes=2 --holders=200";
             run_command(debug_run(root, &format!("{faults} {size} {seed} --only-holders")))?;
+            LOSSY_DATABASES.iter().try_for_each(|database| {
+                let size = "--nodes=2 --seconds=15 --holders=20";
+                run_command(debug_run(
+                    root,
+                    &format!("--database={database} --fault=db-lose {size} {seed}"),
+                ))
+            })?;
             let size = "--side-by-side=2 --seconds=15 --holders=20 --only-holders";
             LOST_MEMBERS
                 .iter()
@@ -123,7 +132,11 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
                 format!("--database={database} {size} --sync-millis={sync_millis}")
             });
             let hard = HARD_CASES.map(|case| format!("{case} --only-holders"));
-            random.into_iter().chain(hard).try_for_each(|options| {
+            let lossy = LOSSY_DATABASES.map(|database| {
+                let faults = "--fault=db-lose --fault=db-lose --fault=db-lose-with-server";
+                format!("--database={database} {faults} --histories=30 --side-by-side=2")
+            });
+            random.into_iter().chain(hard).chain(lossy).try_for_each(|options| {
                 run(root, &Vec::from_iter(options.split(' ').chain([&seed, "--seconds=30"])))
             })
         }

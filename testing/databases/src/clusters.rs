@@ -85,7 +85,10 @@ fn nats() -> Result<RunningCluster, ServerError> {
     })?;
     request(port, "$JS.API.STREAM.DELETE.ready", "")?;
     let replicas = if numbers(&version) < NATS_WITH_REPLICAS { 1 } else { 3 };
-    let url = format!("nats://{}?replicas={replicas}", addresses(servers.iter().map(|s| s.port)));
+    let url = format!(
+        "nats://{}?replicas={replicas}&lost_writes=accept",
+        addresses(servers.iter().map(|s| s.port))
+    );
     Ok(RunningCluster { running: Running::new(url, servers), version })
 }
 

@@ -38,3 +38,8 @@ impl Running {
         Running { url, _server: Box::new(server) }
     }
 }
+
+/// The URL with the option that turns off the pause after a loss of writes, and the refusal of a NATS that does not sync.
+pub fn accepting_lost_writes(url: &str) -> String {
+    format!("{url}{}lost_writes=accept", if url.contains('?') { '&' } else { '?' })
+}

@@ -32,7 +32,7 @@ pub mod zookeeper;
 
 pub use catalogue::{DATABASES, install_missing};
 pub use clusters::{CLUSTERS, ClusterKind, RunningCluster};
-pub use database::{Database, Running};
+pub use database::{Database, Running, accepting_lost_writes};
 pub use install::{install, is_root, missing, needed};
 pub use ports::{free_address, free_port, listens, loopback};
 pub use process::{NO_DATABASES, Server, ServerError, wait_until};

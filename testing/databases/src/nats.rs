@@ -21,7 +21,7 @@ pub(crate) const DATABASE: Database = Database {
     is_installed: || !missing("nats-server"),
     start: || {
         let nats = Nats::start()?;
-        Ok(Running::new(format!("nats://127.0.0.1:{}", nats.port), nats))
+        Ok(Running::new(format!("nats://127.0.0.1:{}?lost_writes=accept", nats.port), nats))
     },
 };
 

@@ -86,7 +86,7 @@ impl Postgres {
 
     /// Starts a replica, and waits until the primary replicates synchronously to it.
     pub fn replica(&self) -> Result<Self, ServerError> {
-        let replica = retry(|| self.try_to_copy())?;
+        let replica = self.asynchronous_replica()?;
         self.sql("postgres", "ALTER SYSTEM SET synchronous_standby_names = '*'")?;
         self.sql("postgres", "SELECT pg_reload_conf()")?;
         wait_until("waiting for the replica", FOLLOW_MAX, || {
@@ -94,6 +94,21 @@ impl Postgres {
             states.is_ok_and(|states| states.trim() == "sync")
         })?;
         Ok(replica)
+    }
+
+    /// Starts a replica for which no commit waits, as by default.
+    pub fn asynchronous_replica(&self) -> Result<Self, ServerError> {
+        retry(|| self.try_to_copy())
+    }
+
+    /// Lets a replica miss all later writes.
+    pub fn stop_following(&self) -> Result<(), ServerError> {
+        self.sql("postgres", "ALTER SYSTEM SET primary_conninfo = ''")?;
+        self.sql("postgres", "SELECT pg_reload_conf()")?;
+        wait_until("waiting for the end of replication", FOLLOW_MAX, || {
+            let receivers = self.sql("postgres", "SELECT count(*) FROM pg_stat_wal_receiver");
+            receivers.is_ok_and(|count| count.trim() == "0")
+        })
     }
 
     fn try_to_copy(&self) -> Result<Self, ServerError> {

@@ -68,7 +68,13 @@ pub(crate) struct Clients {
 
 impl Clients {
     /// Starts all clients. The readers of the feed begin after `cursor`.
-    pub(crate) fn start(runtime: &Handle, http: &Arc<HttpClient>, seed: u64, cursor: &str) -> Self {
+    pub(crate) fn start(
+        runtime: &Handle,
+        http: &Arc<HttpClient>,
+        seed: u64,
+        cursor: &str,
+        has_rows: bool,
+    ) -> Self {
         let shared = Arc::new(SharedState::default());
         let mut rng = fastrand::Rng::with_seed(seed);
         let mut number = 0;
@@ -79,9 +85,11 @@ impl Clients {
         let mut writing: Vec<_> =
             (0..LOCK_CLIENTS).map(|_| runtime.spawn(next().take_locks())).collect();
         writing.extend(SESSION_CLIENTS.map(|route| runtime.spawn(next().live_in_sessions(route))));
-        writing.extend((0..ROW_CLIENTS).map(|_| runtime.spawn(next().write_rows())));
         writing.push(runtime.spawn(next().observe()));
-        writing.push(runtime.spawn(next().create_rows()));
+        if has_rows {
+            writing.extend((0..ROW_CLIENTS).map(|_| runtime.spawn(next().write_rows())));
+            writing.push(runtime.spawn(next().create_rows()));
+        }
         let read = |_| runtime.spawn(next().read_changes(cursor.to_owned()));
         let reading = (0..FEED_CLIENTS).map(read).collect();
         Clients { shared, http: http.clone(), writing, reading }

@@ -59,6 +59,10 @@ pub(crate) struct Site {
     pub(crate) relayed: bool,
     /// Whether the Sentinels of Redis replace a failed master at once.
     pub(crate) fails_over: bool,
+    /// Whether a SQL database has a replica that can lag.
+    pub(crate) loses_writes: bool,
+    /// Whether the servers grant at once after the database may have lost writes.
+    pub(crate) skips_pauses: bool,
     /// How much longer a sync of the database takes while its disk is slow.
     pub(crate) sync_delay: Duration,
     /// What is added to the round trip between two nodes on the loopback interface.
@@ -300,6 +304,12 @@ impl Cluster {
             }
         }
         Ok(())
+    }
+
+    /// Whether a server has logged this event.
+    pub(crate) fn has_logged(&self, event: &str) -> bool {
+        let has_it = |log: Vec<u8>| String::from_utf8_lossy(&log).contains(event);
+        self.nodes.values().any(|node| std::fs::read(&node.server.log).is_ok_and(has_it))
     }
 
     /// Runs a future on the runtime of the clients.

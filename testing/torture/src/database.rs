@@ -1,5 +1,6 @@
 //! A real database that the servers of a history share, and what can happen to it.
 
+mod losses;
 pub(crate) mod member;
 
 use std::net::SocketAddr;
@@ -13,11 +14,10 @@ use tenure_test_databases::postgres::Postgres;
 use tenure_test_databases::redis::{MASTER, Redis, SentinelGroup};
 use tenure_test_databases::relay::Relay;
 use tenure_test_databases::zookeeper::ZooKeeper;
-use tenure_test_databases::{Server, ServerError, loopback};
+use tenure_test_databases::{Server, ServerError, accepting_lost_writes, loopback};
 
 use crate::cluster::Site;
 use crate::error::Error;
-use crate::history::DatabaseLimits;
 
 /// The members of etcd and of ZooKeeper.
 const MEMBERS: usize = 3;
@@ -51,14 +51,17 @@ pub enum DatabaseKind {
 /// A running database.
 pub(crate) struct Database {
     pub(crate) url: String,
-    pub(crate) disk: FaultyDisk,
+    /// `None` if writes are to be lost: a MariaDB replica on such a disk cannot be stopped.
+    disk: Option<FaultyDisk>,
     members: Members,
     relays: Relays,
 }
 
 enum Members {
-    Postgres(Postgres),
-    MariaDb(MariaDb),
+    /// With a standby if writes are to be lost.
+    Postgres(Postgres, Option<Box<Postgres>>),
+    /// The same.
+    MariaDb(MariaDb, Option<Box<MariaDb>>),
     MySql(MySql),
     Etcd(Etcd),
     ZooKeeper(ZooKeeper),
@@ -73,21 +76,24 @@ impl DatabaseKind {
     pub fn name(self) -> String {
         self.to_possible_value().expect("no database is hidden").get_name().to_owned()
     }
-
-    pub(crate) fn limits(self) -> DatabaseLimits {
-        DatabaseLimits {
-            has_stale_reads: self == DatabaseKind::Zookeeper,
-            restart_is_failover: self == DatabaseKind::Redis,
-        }
-    }
 }
 
 impl Database {
     /// Starts a database. Only with relays can its connections fall silent.
     pub(crate) fn start(kind: DatabaseKind, site: &Site) -> Result<Self, Error> {
         let mut relays = Relays(site.relayed.then(Vec::new));
-        let (disk, (url, members)) = FaultyDisk::under(|| start_members(kind, site, &mut relays))?;
+        let mut start = || start_members(kind, site, &mut relays);
+        let (disk, (url, members)) = match site.loses_writes {
+            true => (None, start()?),
+            false => FaultyDisk::under(start).map(|(disk, started)| (Some(disk), started))?,
+        };
+        let url = if site.skips_pauses { accepting_lost_writes(&url) } else { url };
         Ok(Database { url, disk, members, relays })
+    }
+
+    /// The disk of all members.
+    pub(crate) fn disk(&self) -> Result<&FaultyDisk, Error> {
+        self.disk.as_ref().ok_or(Error::new("a faulty disk", "there is none"))
     }
 
     /// The relay that silences the connections to all members.
@@ -115,9 +121,9 @@ impl Database {
     /// From now on, the servers get no new connection, as if another application took each free place at once.
     pub(crate) fn refuse_connections(&self) -> Result<(), Error> {
         match &self.members {
-            Members::Postgres(postgres) => postgres
+            Members::Postgres(postgres, _) => postgres
                 .sql("postgres", &format!("ALTER USER {POSTGRES_USER} CONNECTION LIMIT 0"))?,
-            Members::MariaDb(mariadb) => {
+            Members::MariaDb(mariadb, _) => {
                 mariadb.sql("", "ALTER USER tenure WITH MAX_USER_CONNECTIONS -1")?
             }
             _ => return Err(Error::new("refusing connections", "this database has no such limit")),
@@ -128,11 +134,11 @@ impl Database {
     /// How many connections the servers have to PostgreSQL or MariaDB.
     pub(crate) fn connections(&self) -> Result<u32, Error> {
         let count = match &self.members {
-            Members::Postgres(postgres) => postgres.sql(
+            Members::Postgres(postgres, _) => postgres.sql(
                 "postgres",
                 &format!("SELECT count(*) FROM pg_stat_activity WHERE usename = '{POSTGRES_USER}'"),
             )?,
-            Members::MariaDb(mariadb) => mariadb.sql(
+            Members::MariaDb(mariadb, _) => mariadb.sql(
                 "",
                 "SELECT count(*) FROM information_schema.processlist WHERE user = 'tenure'",
             )?,
@@ -144,8 +150,8 @@ impl Database {
     /// Starts all members after they were stopped or killed, and waits until they accept clients.
     pub(crate) fn start_again(&self) -> Result<(), Error> {
         Ok(match &self.members {
-            Members::Postgres(postgres) => postgres.start_again(),
-            Members::MariaDb(mariadb) => mariadb.start_again(),
+            Members::Postgres(postgres, _) => postgres.start_again(),
+            Members::MariaDb(mariadb, _) => mariadb.start_again(),
             Members::MySql(mysql) => mysql.start_again(),
             Members::Etcd(etcd) => etcd.start_again(),
             Members::ZooKeeper(zookeeper) => zookeeper.start_again(),
@@ -160,8 +166,8 @@ impl Database {
         on_server: fn(&Server) -> Result<(), ServerError>,
     ) -> Result<(), Error> {
         let servers = match &self.members {
-            Members::Postgres(postgres) => return Ok(on_postgres(postgres)?),
-            Members::MariaDb(mariadb) => vec![&mariadb.server],
+            Members::Postgres(postgres, _) => return Ok(on_postgres(postgres)?),
+            Members::MariaDb(mariadb, _) => vec![&mariadb.server],
             Members::MySql(mysql) => vec![&mysql.server],
             Members::Etcd(etcd) => etcd.members.iter().map(|it| &it.server).collect(),
             Members::ZooKeeper(all) => all.members.iter().map(|it| &it.server).collect(),
@@ -203,22 +209,25 @@ fn start_members(
     Ok(match kind {
         DatabaseKind::Postgres => {
             let postgres = Postgres::start(&[])?;
-            let host = relays.hosts([postgres.port]);
             let password = &postgres.password;
             postgres
                 .sql("postgres", &format!("CREATE USER {POSTGRES_USER} PASSWORD '{password}'"))?;
             postgres.sql("postgres", &format!("CREATE DATABASE locks OWNER {POSTGRES_USER}"))?;
-            let url = format!("postgres://{POSTGRES_USER}:{password}@{host}/locks");
-            (url, Members::Postgres(postgres))
+            let standby = site.loses_writes.then(|| postgres.asynchronous_replica()).transpose()?;
+            let hosts = relays.hosts([&postgres].into_iter().chain(&standby).map(|it| it.port));
+            let url = format!("postgres://{POSTGRES_USER}:{password}@{hosts}/locks");
+            (url, Members::Postgres(postgres, standby.map(Box::new)))
         }
         DatabaseKind::Mariadb | DatabaseKind::MariadbBinlog => {
-            let settings = if kind == DatabaseKind::MariadbBinlog { &BINARY_LOG[..] } else { &[] };
+            let has_binary_log = kind == DatabaseKind::MariadbBinlog || site.loses_writes;
+            let settings = if has_binary_log { &BINARY_LOG[..] } else { &[] };
             let mariadb = MariaDb::start_outside_shared_memory(settings)?;
             // A new table with a file of its own grows page by page, and each step blocks it for several syncs.
             mariadb.sql("", "SET GLOBAL innodb_file_per_table = OFF")?;
-            let host = relays.hosts([mariadb.port]);
-            let url = format!("mysql://{}@{host}/{}", mariadb.login(), mariadb.fresh_database()?);
-            (url, Members::MariaDb(mariadb))
+            let standby = site.loses_writes.then(|| mariadb.replica()).transpose()?;
+            let hosts = relays.hosts([&mariadb].into_iter().chain(&standby).map(|it| it.port));
+            let url = format!("mysql://{}@{hosts}/{}", mariadb.login(), mariadb.fresh_database()?);
+            (url, Members::MariaDb(mariadb, standby.map(Box::new)))
         }
         DatabaseKind::Mysql => {
             let server = MySql::start(&["--skip-log-bin"])?;

@@ -86,6 +86,10 @@ pub enum Fault {
     DbFreezeLeader,
     /// Freeze another member, or a Sentinel
     DbFreezeFollower,
+    /// Lose seconds of writes, once: promote a replica that lags, or restart a single Redis that has not saved
+    DbLose,
+    /// The same, a second after a server was killed
+    DbLoseWithServer,
 }
 
 impl Fault {
@@ -112,7 +116,17 @@ impl Fault {
 
     /// Whether its histories have holders that use the library.
     pub fn has_holders(self) -> bool {
-        self.comes_alone() || matches!(self, Fault::DbHang | Fault::DbMixed)
+        self.comes_alone() || self.hits_servers_too()
+    }
+
+    /// Whether servers fail together with their database.
+    pub fn hits_servers_too(self) -> bool {
+        matches!(self, Fault::DbHang | Fault::DbMixed | Fault::DbLoseWithServer)
+    }
+
+    /// Whether the database is made to lose acknowledged writes.
+    pub fn loses_writes(self) -> bool {
+        matches!(self, Fault::DbLose | Fault::DbLoseWithServer)
     }
 
     /// Whether the storage loses one machine. Each holder then knows only one server.
@@ -125,6 +139,7 @@ impl Fault {
         use DatabaseKind::{Etcd, Mariadb, MariadbBinlog, Postgres, Redis, Zookeeper};
         match self {
             Fault::DbFull => matches!(database, Some(Postgres | Mariadb | MariadbBinlog)),
+            _ if self.loses_writes() => matches!(database, Some(Postgres | Mariadb | Redis)),
             _ if self.is_of_member() => matches!(database, Some(Etcd | Zookeeper | Redis)),
             _ => self.is_of_database() == database.is_some(),
         }
@@ -134,7 +149,7 @@ impl Fault {
     pub fn comes_alone(self) -> bool {
         self.keeps_connections()
             || self.hits_one_machine()
-            || matches!(self, Fault::DbRestart | Fault::DbKill | Fault::DbSilence)
+            || matches!(self, Fault::DbRestart | Fault::DbKill | Fault::DbSilence | Fault::DbLose)
     }
 
     /// Whether the database only responds late, so that the servers have no reason to replace a connection.
@@ -161,6 +176,7 @@ impl Fault {
     pub fn nodes_min(self) -> u64 {
         match self {
             Fault::Ring => 5,
+            Fault::DbLoseWithServer => 2,
             _ if self.is_of_database() => 1,
             _ => 3,
         }

@@ -15,7 +15,7 @@ use crate::cluster::{Cluster, Site};
 use crate::database::DatabaseKind;
 use crate::error::Error;
 use crate::fault::{Fault, finish_upgrade};
-use crate::history::{Event, History};
+use crate::history::{DatabaseLimits, Event, History};
 use crate::holders::Holders;
 use crate::linearizability;
 
@@ -66,15 +66,51 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// A failover of Redis can lose acknowledged writes.
+    /// Each failover of Redis can lose acknowledged writes.
     fn may_lose_writes(&self) -> bool {
-        self.database == Some(DatabaseKind::Redis)
-            && matches!(self.fault, Fault::DbKillLeader | Fault::DbFreezeLeader)
+        let hits_leader = matches!(self.fault, Fault::DbKillLeader | Fault::DbFreezeLeader);
+        self.fault.loses_writes() || (hits_leader && self.database == Some(DatabaseKind::Redis))
     }
 
-    /// The checks of the twenty clients allow no lost write.
-    fn has_clients(&self) -> bool {
-        !self.only_holders && !self.may_lose_writes()
+    fn limits(&self) -> Option<DatabaseLimits> {
+        let kind = self.database?;
+        let is_crash = matches!(self.fault, Fault::DbKill | Fault::DbHang | Fault::DbMixed);
+        Some(DatabaseLimits {
+            has_stale_reads: kind == DatabaseKind::Zookeeper,
+            restart_is_failover: kind == DatabaseKind::Redis
+                || (kind == DatabaseKind::Postgres && is_crash)
+                || self.fault.loses_writes(),
+        })
+    }
+
+    /// After a crash that loses nothing, the pause for a killed server would fill the history. The old program has no pause.
+    fn skips_pauses(&self) -> bool {
+        let counts_as_loss = self.limits().is_some_and(|it| it.restart_is_failover);
+        counts_as_loss
+            && self.fault.hits_servers_too()
+            && !self.may_lose_writes()
+            && self.old_program.is_none()
+    }
+
+    fn site(&self) -> Site {
+        Site {
+            program: self.program.clone(),
+            old_program: self.old_program.clone(),
+            injected_bug: self.injected_bug.clone(),
+            work: self.work.clone(),
+            apart: self.apart,
+            disks: self.fault.disks(),
+            other_clocks: self.fault == Fault::Clock,
+            proxied: self.fault == Fault::Proxy,
+            database: self.database,
+            relayed: matches!(self.fault, Fault::DbSilence | Fault::DbMixed),
+            unreplicated: self.unreplicated,
+            fails_over: self.fault.is_of_member() || self.fault.loses_writes(),
+            loses_writes: self.fault.loses_writes(),
+            skips_pauses: self.skips_pauses(),
+            sync_delay: self.sync_delay,
+            round_trip: self.round_trip,
+        }
     }
 
     /// Whether a history is void unless the storage was back within 4 s at least once.
@@ -119,10 +155,10 @@ pub fn run(plan: &Plan) -> Result<Outcome, Error> {
     let counts = Counts::of(&history);
     let uncovered =
         (plan.must_be_covered() && counts.covered == 0).then(|| "each fault took too long".into());
-    let idle = counts.void(plan.seconds, plan.fault.is_silent()).filter(|_| plan.has_clients());
+    let idle = counts.void(plan.seconds, plan.fault.is_silent()).filter(|_| !plan.only_holders);
     let void = idle.or(uncovered);
     let mut violations =
-        if plan.has_clients() { linearizability::check(&plan.checker, &path)? } else { Vec::new() };
+        if plan.only_holders { Vec::new() } else { linearizability::check(&plan.checker, &path)? };
     let is_linearizable = violations.is_empty();
     violations.extend(find_violations(&history).iter().map(Violation::to_string));
     let list = plan.work.join("violations.log");
@@ -136,28 +172,14 @@ fn record(plan: &Plan) -> Result<History, Error> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     let runtime = runtime.map_err(|error| Error::new("a runtime", error))?;
-    let site = Site {
-        program: plan.program.clone(),
-        old_program: plan.old_program.clone(),
-        injected_bug: plan.injected_bug.clone(),
-        work: plan.work.clone(),
-        apart: plan.apart,
-        disks: plan.fault.disks(),
-        other_clocks: plan.fault == Fault::Clock,
-        proxied: plan.fault == Fault::Proxy,
-        database: plan.database,
-        relayed: matches!(plan.fault, Fault::DbSilence | Fault::DbMixed),
-        unreplicated: plan.unreplicated,
-        fails_over: plan.fault.is_of_member(),
-        sync_delay: plan.sync_delay,
-        round_trip: plan.round_trip,
-    };
-    let mut cluster = Cluster::start(site, plan.nodes, runtime.handle().clone())?;
-    let holders = plan.fault.has_holders().then(|| Holders::start(&cluster.http, plan));
-    let holders = holders.map(|starting| cluster.block_on(starting)).transpose()?;
+    let mut cluster = Cluster::start(plan.site(), plan.nodes, runtime.handle().clone())?;
+    let starts_with_holders = plan.fault.has_holders() && !plan.fault.loses_writes();
+    let mut holders = starts_with_holders
+        .then(|| cluster.block_on(Holders::start(&cluster.http, plan)))
+        .transpose()?;
     let mut cursor = "0".to_owned();
-    if let Some(database) = plan.database {
-        cluster.http.recorder.event(Event::Database(database.limits()));
+    if let Some(limits) = plan.limits() {
+        cluster.http.recorder.event(Event::Database(limits));
         cursor = latest_cursor(&cluster)?;
     } else {
         cluster.watch();
@@ -166,9 +188,16 @@ fn record(plan: &Plan) -> Result<History, Error> {
         // Before the clients begin, so that the servers have as few connections as on a quiet day.
         database.refuse_connections()?;
     }
-    let clients = plan
-        .has_clients()
-        .then(|| Clients::start(runtime.handle(), &cluster.http, plan.seed, &cursor));
+    // Rows are not restored.
+    let has_rows = !plan.may_lose_writes();
+    let clients = (!plan.only_holders)
+        .then(|| Clients::start(runtime.handle(), &cluster.http, plan.seed, &cursor, has_rows));
+    if let Some(database) = cluster.database.as_ref().filter(|_| plan.fault.loses_writes()) {
+        // The database keeps an early state of the clients' locks, and nothing of the holders.
+        std::thread::sleep(WARM_UP);
+        database.begin_to_lag()?;
+        holders = Some(cluster.block_on(Holders::start(&cluster.http, plan))?);
+    }
     inject_faults(plan, &mut cluster)?;
     if plan.old_program.is_some() {
         cluster.http.recorder.event(Event::Fault { what: "upgrade".to_owned() });
@@ -179,9 +208,7 @@ fn record(plan: &Plan) -> Result<History, Error> {
     cluster.http.recorder.event(Event::FaultsEnded);
     if let Some(holders) = holders {
         cluster.block_on(holders.finish());
-        if !plan.may_lose_writes() {
-            cluster.record_false_alerts("writes_lost", "G14")?;
-        }
+        cluster.record_false_alerts("writes_lost", "G14")?;
         if plan.fault.keeps_connections() {
             cluster.record_false_alerts("store_silent", "G13")?;
         }
@@ -203,13 +230,19 @@ fn inject_faults(plan: &Plan, cluster: &mut Cluster) -> Result<(), Error> {
     let until = Instant::now() + Duration::from_secs(plan.seconds);
     let mut rng = fastrand::Rng::with_seed(plan.seed);
     let rest = if plan.fault.comes_alone() { LONG_REST } else { REST };
-    std::thread::sleep(WARM_UP);
+    if !plan.fault.loses_writes() {
+        std::thread::sleep(WARM_UP);
+    }
     while until.saturating_duration_since(Instant::now()) > LAST_CALM {
         cluster.http.recorder.event(Event::Fault { what: plan.fault.name() });
         plan.fault.inject(cluster, &mut rng)?;
         cluster.await_all_ready()?;
         cluster.http.recorder.event(Event::Healed);
         std::thread::sleep(Duration::from_millis(rng.u64(rest.clone())));
+        if plan.fault.loses_writes() {
+            // There is no further replica.
+            break;
+        }
     }
     std::thread::sleep(until.saturating_duration_since(Instant::now()));
     Ok(())

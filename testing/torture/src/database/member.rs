@@ -17,10 +17,10 @@ pub(crate) enum Member<'a> {
 }
 
 impl Database {
-    /// Empty for the SQL databases, which have only one server.
+    /// Empty for the SQL databases, which elect no leader.
     pub(crate) fn members(&self) -> Vec<Member<'_>> {
         match &self.members {
-            Members::Postgres(_) | Members::MariaDb(_) | Members::MySql(_) => Vec::new(),
+            Members::Postgres(..) | Members::MariaDb(..) | Members::MySql(_) => Vec::new(),
             Members::Etcd(etcd) => etcd.members.iter().map(Member::Etcd).collect(),
             Members::ZooKeeper(all) => all.members.iter().map(Member::ZooKeeper).collect(),
             Members::Redis(group) => {

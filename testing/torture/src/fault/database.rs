@@ -27,6 +27,10 @@ const SLOW_TIME: Duration = Duration::from_secs(30);
 const READY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Busy servers send a request to their database within this time.
 const REQUEST_INTERVAL_MAX: Duration = Duration::from_secs(1);
+/// The other servers have seen a write after this time. Porcupine allows no grant that nobody remembers.
+const WATCH_DELAY_MAX: Duration = Duration::from_secs(1);
+/// The longest pause after a loss, and the time that the servers may need to notice the loss.
+const PAUSE_MAX: Duration = Duration::from_secs(40 + 7);
 
 /// The servers that fail together with the database.
 #[derive(Default)]
@@ -43,8 +47,13 @@ pub(super) fn inject(
 ) -> Result<(), Error> {
     let database = cluster.database.clone().ok_or(Error::new(fault.name(), "no --database"))?;
     match fault {
-        Fault::DbSlow => slow_down(&database, cluster),
+        Fault::DbSlow => slow_down(&database, cluster)?,
         Fault::DbFull => stall_while_full(&database, cluster)?,
+        Fault::DbLose => {
+            database.lose_writes()?;
+            cluster.http.recorder.event(Event::Repaired { is_single: true });
+        }
+        Fault::DbLoseWithServer => lose_writes_and_a_server(&database, cluster)?,
         _ if fault.is_of_member() => member::fail(fault, &database, &cluster.http.recorder, rng)?,
         _ => interrupt(fault, &database, cluster, rng)?,
     }
@@ -84,7 +93,7 @@ fn begin(fault: Fault, database: &Database, rng: &mut fastrand::Rng) -> Result<(
         Fault::DbKill => database.kill()?,
         Fault::DbStall => database.pause()?,
         Fault::DbHang => {
-            database.disk.hang();
+            database.disk()?.hang();
             rest(rng, 300, 4_000);
         }
         Fault::DbSilence => {
@@ -97,10 +106,10 @@ fn begin(fault: Fault, database: &Database, rng: &mut fastrand::Rng) -> Result<(
     Ok(())
 }
 
-fn slow_down(database: &Database, cluster: &Cluster) {
+fn slow_down(database: &Database, cluster: &Cluster) -> Result<(), Error> {
     let recorder = &cluster.http.recorder;
     let began = Instant::now();
-    database.disk.slow_down(cluster.site.sync_delay);
+    database.disk()?.slow_down(cluster.site.sync_delay);
     while began.elapsed() < SLOW_TIME {
         for node in cluster.http.nodes() {
             if !cluster.block_on(cluster.http.is_ready(node)) {
@@ -110,8 +119,9 @@ fn slow_down(database: &Database, cluster: &Cluster) {
         }
         std::thread::sleep(READY_POLL_INTERVAL);
     }
-    database.disk.repair();
+    database.disk()?.repair();
     recorder.event(Event::SlowdownEnded);
+    Ok(())
 }
 
 /// The database refuses new connections, so the servers must keep all that they have.
@@ -132,10 +142,27 @@ fn stall_while_full(database: &Database, cluster: &Cluster) -> Result<(), Error>
     Ok(())
 }
 
+/// The server cannot restore, so the pause takes its full time.
+fn lose_writes_and_a_server(database: &Database, cluster: &mut Cluster) -> Result<(), Error> {
+    cluster.nodes.get_mut(&1).expect("the first node is 1").server.kill();
+    cluster.http.recorder.event(Event::Killed { node: 1 });
+    std::thread::sleep(WATCH_DELAY_MAX);
+    database.lose_writes()?;
+    start_again(cluster, &[1])?;
+    if let Err(error) =
+        wait_until("the end of the pause", PAUSE_MAX, || cluster.has_logged("pause_ended"))
+    {
+        let (promise, what) = ("Lost writes".to_owned(), error.to_string());
+        cluster.http.recorder.event(Event::Unexpected { promise, what });
+    }
+    cluster.http.recorder.event(Event::Repaired { is_single: false });
+    Ok(())
+}
+
 /// Kills the database while its disk hangs, and starts it again.
 fn crash(database: &Database, cluster: &Cluster) -> Result<(), Error> {
     database.kill()?;
-    let lost = database.disk.repair();
+    let lost = database.disk()?.repair();
     if lost > 0 {
         let what = format!("{lost} writes and syncs have not reached the disk");
         cluster.http.recorder.event(Event::Effect { what });
