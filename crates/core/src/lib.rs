@@ -116,8 +116,8 @@ pub use machine::Machine;
 pub use machine::capacity::TableUsage;
 pub use machine::comparison::{Agreement, StatedState, Statement};
 pub use machine::record::{
-    Deadline, KnownRecords, Participant, RecordCycle, RecordHead, RecordState, RecordTicket,
-    TicketGroup, cycle_in_records,
+    Deadline, KnownRecords, MergeTimes, Participant, RecordCycle, RecordHead, RecordProgress,
+    RecordState, RecordTicket, TicketGroup, cycle_in_records,
 };
 pub use machine::single_record::AttachedSession;
 pub use machine::state::sequences::Sequences;

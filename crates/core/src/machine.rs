@@ -22,6 +22,7 @@ mod listeners;
 mod lists;
 mod nested;
 mod operator;
+mod pause;
 mod queue;
 pub(crate) mod record;
 mod release;

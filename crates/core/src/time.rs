@@ -27,6 +27,11 @@ impl Time {
         self.0
     }
 
+    /// The point that is earlier by `span`; the beginning at the earliest.
+    pub(crate) fn before(self, span: Duration) -> Self {
+        Time(self.0.saturating_sub((Time::ZERO + span).0))
+    }
+
     /// Time from `earlier` until this point; zero if `earlier` is not earlier.
     pub fn since(self, earlier: Time) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))

@@ -28,6 +28,8 @@ pub enum Unready {
     StoreDown,
     /// The database responds with an error: a permission or a table is missing, or a record cannot be read.
     StoreRefused,
+    /// The database may have lost writes, and the answer depends on what other servers restore. The node stays ready.
+    Recovering,
     /// The node is shutting down.
     Stopping,
 }
@@ -42,6 +44,7 @@ impl Unready {
             Unready::Overloaded => "overloaded",
             Unready::StoreDown => "store_down",
             Unready::StoreRefused => "store_refused",
+            Unready::Recovering => "recovering",
             Unready::Stopping => "draining",
         }
     }

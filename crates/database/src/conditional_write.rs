@@ -213,6 +213,10 @@ impl Context {
         confirmed.map_err(read_error)
     }
 
+    fn may_have_lost_attempt(&self, write: &ConditionalWrite<'_>) -> bool {
+        write.floor.is_some_and(|floor| self.may_have_lost(floor, || write.key.clone()))
+    }
+
     /// After a conflict: whether an earlier attempt of this write was executed. `None`: this could not be determined.
     async fn resolve_conflict(
         &self,
@@ -232,6 +236,10 @@ impl Context {
                     let confirmed =
                         self.confirm(flows, write.key, Expected::Revision(row.revision)).await;
                     confirmed.ok()?.then_some(WriteOutcome::Overwritten)
+                }
+                // Another coordinator may have seen the write before it was lost, and may restore it.
+                Authorship::NotOurs if self.may_have_lost_attempt(write) => {
+                    Some(WriteOutcome::Unknown)
                 }
                 Authorship::NotOurs => Some(WriteOutcome::Conflict),
                 Authorship::Forgotten => Some(WriteOutcome::Unknown),

@@ -14,6 +14,7 @@ use crate::injected_bug::InjectedBug;
 use crate::maintenance_timers::MaintenanceTimers;
 use crate::metrics::Metrics;
 use crate::options::{Scope, Settings};
+use crate::pause::Pause;
 use crate::record::{Author, BadRecord};
 use crate::scheduler::{Batcher, Flows, Hedger, Lane, Scheduler, WriteAttempt, Writer};
 use crate::status::Health;
@@ -56,6 +57,7 @@ pub(crate) struct Context {
     pub(crate) polls_busy_locks: bool,
     pub(crate) metrics: Metrics,
     pub(crate) health: Health,
+    pub(crate) pause: Pause,
     /// Random: with a serial number it identifies a write of this coordinator.
     writer: u64,
     last_serial: AtomicU64,
@@ -109,6 +111,7 @@ impl Context {
             checkpoint_interval_min: settings.checkpoint_interval_min,
             injected_bug: settings.injected_bug,
             metrics: Metrics::default(),
+            pause: Pause::default(),
             last_serial: AtomicU64::new(0),
             unreachable_since: AtomicU64::new(0),
             reachable_again_at: AtomicU64::new(0),
@@ -156,10 +159,10 @@ impl Context {
         span + Duration::from_micros(self.runtime.random() % micros)
     }
 
-    /// Identifies the next write.
+    /// Identifies the next write. The writer changes with each loss, so that its later writes do not stand for the lost ones.
     pub(crate) fn author(&self) -> Author {
         let serial = self.last_serial.fetch_add(1, Relaxed) + 1;
-        Author { writer: self.writer, serial }
+        Author { writer: self.writer ^ self.last_loss(), serial }
     }
 
     pub(crate) async fn get(&self, flows: &Flows, key: &Key) -> Result<Found, CallError> {
@@ -265,6 +268,7 @@ impl Context {
         if matches!(result, Err(CallError::Overloaded | CallError::SentTwice)) {
             return;
         }
+        self.check_for_loss();
         let answered = matches!(result, Ok(_) | Err(CallError::Store(StoreError::Refused(_))));
         let now = self.now();
         if !answered {
@@ -302,6 +306,10 @@ impl Context {
     pub(crate) fn begin_epoch(&self, epoch: u64) -> bool {
         let floor = epoch << limits::TOKEN_BITS;
         self.epoch_floor.fetch_max(floor, Relaxed) < floor
+    }
+
+    pub(crate) fn epoch(&self) -> u64 {
+        self.epoch_floor.load(Relaxed) >> limits::TOKEN_BITS
     }
 
     pub(crate) fn format(&self) -> FormatVersion {

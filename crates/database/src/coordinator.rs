@@ -5,19 +5,26 @@ mod checkpoints;
 mod commands;
 mod leases;
 mod maintenance;
+mod recovery;
+mod restore;
 mod sessions;
 mod views;
 
 use std::sync::Arc;
 
+use parking_lot::Mutex;
+
 use crate::context::Context;
 use crate::feed::Feed;
 use crate::locks::Locks;
-use crate::options::{Options, Settings};
+use crate::options::{Options, Scope, Settings};
+use crate::registry::Participant;
 use crate::rows::Rows;
 use crate::sessions::Sessions;
 use crate::timers::{TimerSubject, Timers};
 use crate::watcher::Watcher;
+use api_keys::KnownKeys;
+use recovery::Recovery;
 
 /// Timers that are handled before other tasks can run.
 const TIMERS_AT_ONCE_MAX: usize = 64;
@@ -32,7 +39,7 @@ const TIMERS_AT_ONCE_MAX: usize = 64;
 /// 1. In `Locks`: `planned`, `entries`, the state or the machine of one lock, `index`.
 /// 2. In `Sessions`: the `keep_alive_mutex` of one session, `entries`, the state of one session, `live`.
 /// 3. In `Rows`: the mutex of one key, then either `index` or `cache`.
-/// 4. `Timers`, `Feed`, `Flows`.
+/// 4. `Timers`, `Feed`, `Flows`, `Pause`, `Recovery`.
 ///
 /// A mutex of `Locks` is never held together with one of `Rows`, and is taken before any of `Sessions`.
 /// `keep_alive_mutex` and the mutex of a key are held during a write to the database and are asynchronous. All others
@@ -45,6 +52,8 @@ pub(crate) struct Coordinator {
     pub(crate) rows: Arc<Rows>,
     pub(crate) locks: Arc<Locks>,
     pub(crate) watcher: Arc<Watcher>,
+    recovery: Recovery,
+    known_keys: Mutex<KnownKeys>,
 }
 
 impl Coordinator {
@@ -65,7 +74,13 @@ impl Coordinator {
             feed.clone(),
             observer,
         ));
-        Coordinator { context, timers, feed, sessions, rows, locks, watcher }
+        let is_server = scope == Scope::All && !settings.is_short_lived;
+        let recovery = Recovery::new(match context.store.last_loss() {
+            Some(_) if is_server => Participant::server(context.runtime.random()),
+            _ => Participant::program(),
+        });
+        let known_keys = Mutex::default();
+        Coordinator { context, timers, feed, sessions, rows, locks, watcher, recovery, known_keys }
     }
 
     /// Rejects new commands and ends the background tasks. The queue positions of waiters stay in their records.

@@ -58,6 +58,16 @@ impl Database {
         Self::start(options, Settings::default())
     }
 
+    /// Like [`Database::open`], for a server that lives only as long as one program. It first [waits out](Self::await_end_of_pause) a pause.
+    pub fn open_short_lived(options: Options) -> BoxFuture<'static, Result<Database, OpenError>> {
+        Box::pin(async move {
+            let settings = Settings { is_short_lived: true, ..Settings::default() };
+            let database = Self::start(options, settings).await?;
+            database.await_end_of_pause().await;
+            Ok(database)
+        })
+    }
+
     /// Like [`Database::open`], with the settings of the simulation.
     #[cfg(feature = "injected-bugs")]
     pub fn open_with(
@@ -74,7 +84,10 @@ impl Database {
         Box::pin(async move {
             let format_version = options.format_version;
             let coordinator = Arc::new(Coordinator::new(options, settings));
+            // So that the tasks also end if the start fails.
+            let _shutdown = Arc::new(ShutdownOnDrop(coordinator.clone()));
             coordinator.context.open_meta(format_version).await?;
+            coordinator.start_recovery().await;
             let Coordinator { context, watcher, feed, .. } = &*coordinator;
             match context.scope {
                 Scope::All => {
@@ -87,7 +100,6 @@ impl Database {
                 Scope::Own => feed.restart(watcher.current_cursor().await?, context.wall()),
             }
             coordinator.context.spawn_until_stopped(coordinator.clone().run_timers());
-            let _shutdown = Arc::new(ShutdownOnDrop(coordinator.clone()));
             Ok(Database { coordinator, key: None, _shutdown })
         })
     }
@@ -314,11 +326,7 @@ impl Database {
         name: &'a LockName,
         id: &'a RequestId,
     ) -> BoxFuture<'a, Result<Answer, SubmitError>> {
-        let read = self
-            .coordinator
-            .locks
-            .current_machine(name, Flow { key: self.key.clone(), ..Flow::HOLDER_READ });
-        Box::pin(async move { Ok(read.await?.unwrap_or_default().find(by, name, id)) })
+        Box::pin(self.coordinator.locks.find(by, name, id, self.key.clone()))
     }
 
     /// The numbers and locks of a session's requests, as far as they were observed.
@@ -499,6 +507,16 @@ impl Database {
         self.coordinator.context.health.status()
     }
 
+    /// Whether new grants pause, because the database may have lost writes.
+    pub fn is_paused(&self) -> bool {
+        self.coordinator.context.is_paused()
+    }
+
+    /// Only a process that has seen a pause for its whole time can end it. So one that may exit soon calls this before it acquires.
+    pub fn await_end_of_pause(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.coordinator.await_end_of_pause())
+    }
+
     /// The status, updated whenever it changes.
     pub fn watch_status(&self) -> watch::Receiver<DatabaseStatus> {
         self.coordinator.context.health.watch()
@@ -537,6 +555,7 @@ impl Database {
     pub async fn stop(&self) {
         self.coordinator.sessions.finish_sweeps().boxed().await;
         self.coordinator.write_last_checkpoints().boxed().await;
+        self.coordinator.leave_registry().boxed().await;
         self.coordinator.stop();
     }
 }

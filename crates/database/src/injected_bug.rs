@@ -20,6 +20,14 @@ pub enum InjectedBug {
     ForgetsTokens,
     /// Tokens continue from a record whose later writes were lost in a failover.
     IgnoresFailovers,
+    /// After a loss of writes, nothing is written back.
+    RestoresNothing,
+    /// A server ends the pause once it has restored, without waiting for the others.
+    EndsThePauseAlone,
+    /// Locks are granted during the pause.
+    GrantsDuringThePause,
+    /// What the database lacks during the pause counts as ended.
+    TrustsAbsence,
     /// The end of a session overwrites whatever is there.
     EndsUnconditionally,
     /// A write without a response counts as not executed.

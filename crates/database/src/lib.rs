@@ -26,6 +26,11 @@
 //! grant or session by a conditional write after a whole TTL. A renewal changes the record, so that write then conflicts.
 //! Clock, timers, random numbers and tasks all come from the [`Runtime`](tenure_runtime::Runtime) in the [`Options`].
 //!
+//! # Lost writes
+//!
+//! If the driver reports that the database may have lost writes, grants `pause`. Each coordinator writes back what it remembers
+//! (`coordinator/restore.rs`), and the `registry` of servers tells when all have done so.
+//!
 //! # Overload
 //!
 //! Each call of the database belongs to a *flow*: a class of work, an activity and an API key. It is an argument of the call. The `scheduler` decides by flows
@@ -60,7 +65,9 @@ mod maintenance_timers;
 mod meta;
 mod metrics;
 mod options;
+mod pause;
 mod record;
+mod registry;
 mod rows;
 mod scheduler;
 mod sessions;
@@ -79,7 +86,7 @@ pub use injected_bug::InjectedBug;
 pub use inspect::{Inspected, Inspector};
 pub use locks::overdue::Overdue;
 pub use locks::worker::outcome::{Outcome, Reply};
-pub use metrics::Metrics;
+pub use metrics::{Metrics, RestoredCounts};
 #[cfg(feature = "injected-bugs")]
 pub use options::Settings;
 pub use options::{Observer, Options, Scope};

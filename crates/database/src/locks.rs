@@ -187,7 +187,11 @@ impl Locks {
     }
 
     /// Makes the worker look at the record and at all its sessions.
-    async fn tick(self: &Arc<Self>, flow: Flow, name: &LockName) -> Result<Reply, SubmitError> {
+    pub(crate) async fn tick(
+        self: &Arc<Self>,
+        flow: Flow,
+        name: &LockName,
+    ) -> Result<Reply, SubmitError> {
         self.submit_in(flow, name, Command::Tick, None, None).await
     }
 

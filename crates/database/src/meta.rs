@@ -1,13 +1,14 @@
 //! The record with the format version and the epoch of a database. Both only rise.
 
 use bytes::Bytes;
-use tenure_core::FormatVersion;
+use tenure_core::{FormatVersion, SubmitError};
 use tenure_store::{Expected, Found, Key, StoreError, Written};
 
-use crate::context::{Context, REQUEST_TIMEOUT, unreadable_record};
+use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::error::OpenError;
+use crate::pause::RECOVERING;
 use crate::record::{BASE_FORMAT, BadRecord, decode, encode_in, format_of};
-use crate::scheduler::Flow;
+use crate::scheduler::{Flow, Flows};
 
 pub(crate) const META: &str = "meta";
 
@@ -80,6 +81,28 @@ impl Context {
                     format!("other processes keep changing Tenure's record `{META}`; try again");
                 return Err(StoreError::Unavailable(why).into());
             }
+        }
+    }
+
+    /// Raises the record again if the database has lost a raise.
+    pub(crate) async fn restore_meta(&self, flows: &Flows) -> Result<(), SubmitError> {
+        let key = &meta_key();
+        let found = self.get(flows, key).await.map_err(read_error)?;
+        let (stored, expected) =
+            Meta::of(found).map_err(|error| read_error(unreadable_record(error.at(key))))?;
+        let known = Meta { format: self.format(), epoch: self.epoch() };
+        let Meta { format, epoch } = stored.unwrap_or(known);
+        let meta = Meta { format: format.max(known.format), epoch: epoch.max(known.epoch) };
+        if stored == Some(meta) {
+            return Ok(());
+        }
+        match self
+            .write_once(flows, key, Some(meta.encode()), expected)
+            .await
+            .map_err(read_error)?
+        {
+            Written::At(_) => Ok(()),
+            Written::Conflict => Err(RECOVERING),
         }
     }
 

@@ -25,6 +25,24 @@ pub struct Metrics {
     commands: AtomicU64,
     margin: RollingMinimum,
     is_compaction_refused: AtomicBool,
+    restored: Mutex<RestoredCounts>,
+}
+
+/// Records that were written back after the database had lost writes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RestoredCounts {
+    /// Of locks and jobs.
+    pub locks: u64,
+    /// Of sessions.
+    pub sessions: u64,
+    /// Of API keys.
+    pub keys: u64,
+}
+
+pub(crate) enum RestoredKind {
+    Lock,
+    Session,
+    Key,
 }
 
 impl Metrics {
@@ -70,6 +88,20 @@ impl Metrics {
     /// Commands executed by the writes of locks. Divided by those writes: how many commands shared one.
     pub fn commands(&self) -> u64 {
         self.commands.load(Ordering::Relaxed)
+    }
+
+    /// What was written back after losses.
+    pub fn restored(&self) -> RestoredCounts {
+        *self.restored.lock()
+    }
+
+    pub(crate) fn count_restored(&self, kind: RestoredKind) {
+        let mut restored = self.restored.lock();
+        match kind {
+            RestoredKind::Lock => restored.locks += 1,
+            RestoredKind::Session => restored.sessions += 1,
+            RestoredKind::Key => restored.keys += 1,
+        }
     }
 
     /// Whether old versions of rows are about to fill the database, and its user may not drop them.

@@ -57,7 +57,7 @@ impl fmt::Debug for Options {
     }
 }
 
-/// Settings that only the simulation changes.
+/// Settings that are no options: the constructor or the simulation chooses them.
 #[derive(Clone, Copy, Debug)]
 #[cfg_attr(
     not(feature = "injected-bugs"),
@@ -74,6 +74,8 @@ pub struct Settings {
     pub inline_tickets_max: usize,
     /// How often a server checks whether a page is still needed.
     pub page_check_interval: Duration,
+    /// Whether the process lives only as long as one program, so that a pause cannot count on its restore.
+    pub is_short_lived: bool,
     /// A bug to inject, so that the simulation can verify its checks.
     pub injected_bug: Option<InjectedBug>,
 }
@@ -86,6 +88,7 @@ impl Default for Settings {
             idle_locks_cached: IDLE_LOCKS_CACHED_MAX,
             inline_tickets_max: INLINE_TICKETS_MAX,
             page_check_interval: PAGE_CHECK_INTERVAL,
+            is_short_lived: false,
             injected_bug: None,
         }
     }

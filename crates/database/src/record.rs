@@ -151,6 +151,19 @@ impl Authors {
         Authors(all)
     }
 
+    /// Whether the last write of `other` is among these, and with it all before.
+    pub(crate) fn include(&self, other: &Self) -> bool {
+        other.0.last().is_none_or(|last| self.authorship_of(*last) == Authorship::Ours)
+    }
+
+    /// The writes of both, with the last one of `later` at the end.
+    pub(crate) fn merged(&self, later: &Self) -> Self {
+        later.0.iter().fold(self.clone(), |all, author| {
+            let known = self.0.iter().find(|one| one.writer == author.writer);
+            all.with(known.filter(|one| one.serial > author.serial).copied().unwrap_or(*author))
+        })
+    }
+
     /// Whether a write is among those that were executed.
     pub(crate) fn authorship_of(&self, author: Author) -> Authorship {
         match self.0.iter().find(|one| one.writer == author.writer) {

@@ -24,6 +24,7 @@ mod lost_grants;
 mod overdue;
 pub(crate) mod record;
 mod releases;
+mod restore;
 mod sweep;
 mod views;
 
@@ -41,6 +42,7 @@ use crate::conditional_write::{ConditionalWrite, WriteOutcome};
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
+use crate::pause::RECOVERING;
 use crate::record::{Author, Authorship};
 use crate::scheduler::delays::Round;
 use crate::scheduler::{Flow, Flows};
@@ -190,7 +192,7 @@ impl Sessions {
                 self.observe(id, row.revision, record);
             }
             // The record was deleted, so the session ended long ago. Clear the cache, and let `status` confirm that.
-            Found::Absent { .. } => self.entry(id).state.lock().row = None,
+            Found::Absent { .. } => self.entry(id).state.lock().invalidate(),
         }
         self.status(flows, id).await
     }
@@ -211,32 +213,49 @@ impl Sessions {
         let _unread = ForgetIfUnread { sessions: self, id };
         let (started_at, key) = (self.context.now(), session_key(id));
         loop {
-            match self.context.get(flows, &key).await {
+            let stored = match self.context.get(flows, &key).await {
                 Ok(Found::Row(row)) => {
                     let record = SessionRecord::decode(&row.value);
                     let record =
                         record.map_err(|error| read_error(unreadable_record(error.at(&key))))?;
-                    self.observe(id, row.revision, record.clone());
+                    Some((row.revision, record))
+                }
+                Ok(Found::Absent { .. }) => None,
+                Err(error) => {
+                    self.context.pause_after(error, started_at).await?;
+                    continue;
+                }
+            };
+            let lost =
+                self.lost_record(id, &entry.state.lock(), stored.as_ref().map(|it| (it.0, &it.1)));
+            match (lost, stored) {
+                (Some(lost), stored) => {
+                    let expected = stored.map_or(Expected::Absent, |it| Expected::Revision(it.0));
+                    self.write_back(flows, id, lost, expected).await?;
+                }
+                (None, Some((revision, record))) => {
+                    self.observe(id, revision, record.clone());
                     // Another write may have conflicted since and cleared the entry. Then the record is as it was
                     // just read.
                     let known = entry.state.lock().row.clone();
-                    return Ok(known.or(Some((row.revision, record))));
+                    return Ok(known.or(Some((revision, record))));
                 }
-                Ok(Found::Absent { .. }) if self.context.reads_may_be_stale => {
-                    match self.write_unknown(flows, id).await {
-                        WriteOutcome::Failed(error) => return Err(error),
-                        _ if self.context.now().since(started_at) >= REQUEST_TIMEOUT => {
-                            return Err(SubmitError::Unknown);
-                        }
-                        _ => {}
+                (None, None) if self.context.reads_may_be_stale => {
+                    if let WriteOutcome::Failed(error) = self.write_unknown(flows, id).await {
+                        return Err(error);
                     }
                 }
-                Ok(Found::Absent { .. }) => {
+                (None, None) if !self.context.is_restored_since(started_at) => {
+                    return Err(RECOVERING);
+                }
+                (None, None) => {
                     entry.state.lock().observe_absent();
                     self.forget(id);
                     return Ok(None);
                 }
-                Err(error) => self.context.pause_after(error, started_at).await?,
+            }
+            if self.context.now().since(started_at) >= REQUEST_TIMEOUT {
+                return Err(SubmitError::Unknown);
             }
         }
     }
@@ -282,6 +301,10 @@ impl Sessions {
         if record.ended == Some(SessionEnd::Expired) {
             // The workers of the session's locks wait for this write, and a timer repeats it.
             write.row_wait = Duration::ZERO;
+            write.floor = self.context.floor_unless_paused(&key);
+            if write.floor.is_none() {
+                return WriteOutcome::Failed(RECOVERING);
+            }
         }
         self.context
             .write_with_timeout(flows, write, |bytes| authorship_in_record(bytes, author))
@@ -301,7 +324,9 @@ impl Sessions {
         });
         let Some((revision, record)) = checkpoint else { return };
         let (key, expected) = (session_key(id), Expected::Revision(revision));
-        let written = self.context.write_once(flows, &key, Some(record.encode()), expected).await;
+        let Some(floor) = self.context.floor_unless_paused(&key) else { return };
+        let write = ConditionalWrite::new(&key, Some(record.encode()), expected, Some(floor));
+        let written = self.context.send(flows, &write).await;
         if let Ok(Written::At(revision)) = written {
             self.observe(id, revision, record);
         }
@@ -311,6 +336,15 @@ impl Sessions {
     pub(crate) fn observe(&self, id: SessionId, revision: Revision, record: SessionRecord) {
         let entry = self.entry(id);
         let mut state = entry.state.lock();
+        if self.is_from_before_loss(id, &state)
+            && state.last_row().is_some_and(|it| it.0 != revision)
+        {
+            state.invalidate();
+            if self.lost_record(id, &state, Some((revision, &record))).is_some() {
+                // The timer reads the record, and writes it back.
+                return self.timers.set_session(id, Some(self.context.now()));
+            }
+        }
         let had_ended = state.end().is_some();
         let key = record.key.clone();
         if !state.observe(revision, record, self.context.now()) {
@@ -367,7 +401,7 @@ impl Drop for ForgetIfUnread<'_> {
         let mut entries = self.sessions.entries.lock();
         // Two references are those of the map and of the failed reader, so no other task uses the entry.
         let is_unread = |entry: &Arc<SessionEntry>| {
-            Arc::strong_count(entry) == 2 && entry.state.lock().row.is_none()
+            Arc::strong_count(entry) == 2 && entry.state.lock().last_row().is_none()
         };
         if entries.get(&self.id).is_some_and(is_unread)
             && self.sessions.live.lock().key_of(self.id).is_none()

@@ -41,6 +41,7 @@ use crate::locks::stored::page::PAGES;
 use crate::locks::stored::record::{LOCKS, lock_changes, lock_of};
 use crate::meta::{META, meta_key};
 use crate::options::{Observer, Scope};
+use crate::registry::REGISTRY;
 use crate::rows::Rows;
 use crate::rows::record::change_of;
 use crate::scheduler::Flow;
@@ -279,6 +280,7 @@ impl Watcher {
         } else if let Some(value) = value {
             match key.as_str() {
                 META => self.context.observe_meta(&value),
+                REGISTRY => self.context.pause.registry_due.notify_one(),
                 _ => self.rows.observe_row(key, &value, revision),
             }
         } else {

@@ -122,6 +122,10 @@ impl Error {
                 "the database rejects this request: a permission or a table may be missing (see `write_refused` and \
                  `read_refused` in the log messages)"
             }
+            Unready::Recovering => {
+                "the database may have lost writes, or is a new Redis that does not sync: new grants pause for up to 40 s, so \
+                 that no lock gets two holders (`tenure status` shows whether they still do)"
+            }
             Unready::Stopping => "the server stops or restarts: retry, here or at another server",
         };
         let mut error = Self::with_detail(Code::Unavailable, detail);

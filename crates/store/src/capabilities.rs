@@ -45,6 +45,7 @@ pub enum Survives {
 impl Capabilities {
     /// Whether two clients can hold one lock after a failure. Such locks save duplicate work, but protect nothing.
     pub fn is_efficiency_only(&self) -> bool {
-        self.survives == Survives::Nothing || !self.warnings.is_empty()
+        // The servers restore the locks that Redis loses, or else it has a warning.
+        (self.survives == Survives::Nothing && self.driver != "redis") || !self.warnings.is_empty()
     }
 }

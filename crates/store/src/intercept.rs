@@ -145,6 +145,14 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.store.has_failed_over_since(key, revision)
     }
 
+    fn last_loss(&self) -> Option<u64> {
+        self.store.last_loss()
+    }
+
+    async fn find_last_loss(&self) -> Result<(), StoreError> {
+        self.store.find_last_loss().await
+    }
+
     async fn write_above(
         &self,
         key: &Key,

@@ -92,6 +92,19 @@ pub trait Store: Send + Sync + 'static {
         revision < self.failover_floor(key)
     }
 
+    /// Identifies the last time that the database may have lost writes, as far as this client has noticed; 0: never. It changes
+    /// before the [`failover_floor`](Store::failover_floor) does, and before any call returns data from after the loss.
+    ///
+    /// `None`: the database loses no writes, does not show it, or the URL accepts the risk.
+    fn last_loss(&self) -> Option<u64> {
+        None
+    }
+
+    /// Asks all parts of the database for the [`last_loss`](Store::last_loss). Afterwards it is the same for all clients.
+    async fn find_last_loss(&self) -> Result<(), StoreError> {
+        Ok(())
+    }
+
     /// Whether a write that a read or a watch has returned is known to be as durable as an acknowledged one. If not, call
     /// [`confirm`](Store::confirm) before relying on it. The default is for databases that show no other writes.
     fn is_confirmed(&self, key: &Key, revision: Revision) -> bool {

@@ -78,6 +78,13 @@ impl Checker {
         self.state.lock().loses_writes = true;
     }
 
+    /// From now on the database may lose writes, which the servers restore. The order of the commits then says little, so the
+    /// checks follow what clients learn.
+    pub fn expect_restores(&self) {
+        let mut state = self.state.lock();
+        (state.loses_writes, state.restores) = (true, true);
+    }
+
     /// From now on a client and the storage may disagree only for this long, because there are no other faults.
     pub(crate) fn expect_agreement_within(&self, limit: Duration) {
         let micros = u64::try_from(limit.as_micros()).expect("a span of a run");
@@ -202,7 +209,11 @@ impl Checker {
         if !pages.is_empty() {
             self.world.count("records with pages");
         }
-        self.check(|state, _| state.pages.committed(commit, pages));
+        self.check(
+            |state, _| {
+                if state.loses_writes { Ok(()) } else { state.pages.committed(commit, pages) }
+            },
+        );
         let lock = self.decoder.lock_of(commit.key.as_str());
         self.world
             .log(|| format!("commit {} {} {inspected:?}", commit.key, commit.revision.order()));
@@ -387,7 +398,7 @@ impl Checker {
     /// An engine refused a request because the lock is held. The request arrived at that true time.
     pub fn refused(&self, owner: &str, name: &str, arrived: u64) {
         self.check(|state, _| match state.free_since.get(name).copied().unwrap_or(Some(0)) {
-            Some(free) if free < arrived => violated(
+            Some(free) if free < arrived && !state.loses_writes => violated(
                 "G5",
                 format!("{owner} was refused `{name}`, which was free the whole time"),
             ),
@@ -482,7 +493,7 @@ impl Checker {
         let mut state = self.state.lock();
         if let Err(violation) = check(&mut state, now)
             && state.violation.is_none()
-            && (!state.loses_writes || ["G2", AGREEMENT, "bug"].contains(&violation.guarantee))
+            && state.is_promised(violation.guarantee)
         {
             state.violation = Some(violation.clone());
             drop(state);

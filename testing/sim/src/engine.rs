@@ -12,7 +12,9 @@ use tenure_core::FormatVersion;
 use tenure_service::Backend;
 
 pub use cluster::{CLUSTER_BUGS, Clusters, Founder};
-pub use database::{Databases, LOCK_BUGS, NESTING_BUGS, REDIS_KEY_BUGS, RESOURCE_BUGS, TABLE_BUGS};
+pub use database::{
+    Databases, LOCK_BUGS, NESTING_BUGS, RECOVERY_BUGS, REDIS_KEY_BUGS, RESOURCE_BUGS, TABLE_BUGS,
+};
 pub use record::{
     ChangeRecord, HolderRecord, Inspected, LockRecord, RecordDecoder, RowContent, RowRecord,
     WaiterRecord,

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use tenure_sim::client::{LIBRARY_BUGS, WorkloadKind};
 use tenure_sim::engine::{
-    CLUSTER_BUGS, LOCK_BUGS, NESTING_BUGS, REDIS_KEY_BUGS, RESOURCE_BUGS, TABLE_BUGS,
+    CLUSTER_BUGS, LOCK_BUGS, NESTING_BUGS, RECOVERY_BUGS, REDIS_KEY_BUGS, RESOURCE_BUGS, TABLE_BUGS,
 };
 use tenure_sim::store::DRIVER_BUGS;
 use tenure_sim::{FaultLevel, Plan, run};
@@ -20,12 +20,13 @@ struct Arguments {
     lines: usize,
 }
 
-const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--unsynced] [--crowded] [--clocks-apart N] [--calm | --minority | --one-fault] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--roster] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
+const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--restores] [--unsynced] [--crowded] [--clocks-apart N] [--calm | --minority | --one-fault] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--roster] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
 
   --seed N              replays one seed and shows the end of its trace
   --seeds COUNT         runs this many seeds, beginning with --seed or 0
   --stale               the database may return stale reads
   --lost-writes         the database goes back in time or loses records; with --calm, clients must notice in time
+  --restores            the database goes back in time, and the servers restore it; with --one-fault, all of them stay up
   --unsynced            the database shows commits before they are durable, and loses them in crashes
   --crowded             many clients share few connections to the database, and form batches
   --clocks-apart N      largest error of a clock's rate, in millionths; the rules allow for 5000
@@ -69,6 +70,7 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--clocks-apart" => arguments.plan.clocks_apart = number()?,
             "--stale" => arguments.plan.stale_reads = true,
             "--lost-writes" => arguments.plan.lost_writes = true,
+            "--restores" => arguments.plan.restores = true,
             "--unsynced" => arguments.plan.unsynced_commits = true,
             "--crowded" => arguments.plan.crowded = true,
             "--lost-disks" => arguments.plan.lost_disks = true,
@@ -92,15 +94,22 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
     if (arguments.plan.lost_disks || arguments.plan.grows) && arguments.plan.nodes < Some(3) {
         return Err("--lost-disks and --growing need a cluster of at least three nodes".to_owned());
     }
-    if arguments.plan.unsynced_commits && arguments.plan.lost_writes {
-        return Err("--unsynced and --lost-writes exclude each other".to_owned());
+    if arguments.plan.unsynced_commits && (arguments.plan.lost_writes || arguments.plan.restores) {
+        return Err("--unsynced excludes --lost-writes and --restores".to_owned());
     }
     Ok(arguments)
 }
 
 fn select_bug(plan: &mut Plan, name: &str) -> Result<(), String> {
-    let mut known =
-        [&LOCK_BUGS[..], &NESTING_BUGS, &REDIS_KEY_BUGS, &TABLE_BUGS, &RESOURCE_BUGS].concat();
+    let mut known = [
+        &LOCK_BUGS[..],
+        &NESTING_BUGS,
+        &RECOVERY_BUGS,
+        &REDIS_KEY_BUGS,
+        &TABLE_BUGS,
+        &RESOURCE_BUGS,
+    ]
+    .concat();
     known.sort();
     known.dedup();
     plan.database_bug = named(&known, name);

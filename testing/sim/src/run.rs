@@ -30,6 +30,9 @@ const REST_MAX: Duration = Duration::from_secs(120);
 /// How long the last grants may take to expire, in true time: the longest TTL, and the longest delay of a request.
 const LAST_LIVES_MAX: Duration = Duration::from_secs(30);
 
+/// How long grants may pause after a loss of writes, in true time.
+const PAUSE_MAX: Duration = Duration::from_secs(45);
+
 /// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Report {
@@ -58,6 +61,9 @@ pub fn run(seed: u64, plan: &Plan, traced: bool) -> Report {
     }
     if plan.lost_writes {
         checker.expect_lost_writes();
+    }
+    if plan.restores {
+        checker.expect_restores();
     }
     factory.enter(&world, &checker);
     let state = (world.clone(), checker.clone(), factory.clone());
@@ -217,6 +223,9 @@ impl RunState {
             let journals: Vec<_> =
                 self.clients.iter().map(|c| format!("{:?}", c.lock().journal.lock())).collect();
             return self.checker.report("G5", format!("clients never came to rest: {journals:?}"));
+        }
+        if self.faults.reports_losses {
+            self.run_for(PAUSE_MAX, failed);
         }
         self.last_lives_end();
         self.run_for(REST_MAX, || rosters.are_settled());

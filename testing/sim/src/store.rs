@@ -103,9 +103,14 @@ impl SimStore {
 
     /// Lets a replica take over that lacks the writes of the last `lag`.
     pub fn fail_over(&self, lag: Duration) {
+        self.fail_over_shard(lag, |_| true);
+    }
+
+    /// The same for only some keys, as in a Redis Cluster.
+    pub(crate) fn fail_over_shard(&self, lag: Duration, is_hit: impl Fn(&Key) -> bool) {
         let lag = u64::try_from(lag.as_micros()).expect("a span of a run");
         let now = self.0.world.now();
-        self.0.table.lock().fail_over(now.saturating_sub(lag), now);
+        self.0.table.lock().fail_over(now.saturating_sub(lag), now, is_hit);
         self.0.news.notify_waiters();
     }
 
@@ -135,8 +140,14 @@ impl SimStore {
         self.0.faults.lock().clone()
     }
 
+    /// A call has reached the database.
+    fn notice_failover(&self) {
+        *self.1.noticed_floor.lock() = self.0.table.lock().failover_floor;
+    }
+
     fn commit(&self, write: &KeyWrite) -> Written {
         let KeyWrite { key, value, expected, floor } = write;
+        self.notice_failover();
         if floor.is_some_and(|floor| floor < self.failover_floor(key)) {
             return Written::Conflict;
         }
@@ -240,6 +251,7 @@ impl SimStore {
             let outcome = world.with_rng(|rng| ReadOutcome::draw(rng, &faults, now));
             world.sleep(outcome.before).await;
             let as_of = world.now().saturating_sub(outcome.behind);
+            store.notice_failover();
             let seen = look(&store.0.table.lock(), as_of);
             let skips_sync = faults.driver_bug == Some(DriverBug::ReadsUnsynced);
             let may_return = skips_sync || store.sync().await;
@@ -296,7 +308,13 @@ impl Store for SimStore {
     }
 
     fn failover_floor(&self, _: &Key) -> u64 {
-        self.0.table.lock().failover_floor
+        *self.1.noticed_floor.lock()
+    }
+
+    fn last_loss(&self) -> Option<u64> {
+        let faults = self.0.faults.lock();
+        let is_hidden = faults.driver_bug == Some(DriverBug::HidesLosses);
+        faults.reports_losses.then(|| if is_hidden { 0 } else { *self.1.noticed_floor.lock() })
     }
 
     async fn write_above(

@@ -79,7 +79,9 @@ pub(crate) fn waiting_line(view: &LockView, position: Option<usize>) -> String {
     let position = position
         .map_or(String::new(), |position| format!(", you are {} in the queue", ordinal(position)));
     let name = clean(view.name.as_str());
-    format!("waiting for {name}: {}{position}", describe_holders(view))
+    let is_free = view.holders.is_empty() && view.opens_in.get().is_zero();
+    let hint = if is_free { " (if this lasts, see: tenure status)" } else { "" };
+    format!("waiting for {name}: {}{position}{hint}", describe_holders(view))
 }
 
 /// The holders of a lock: `held by ann@ci-3 for 2m10s and 1 other`, `free`.

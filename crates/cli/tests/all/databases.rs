@@ -301,7 +301,10 @@ fn server_commands_are_rejected_on_a_database() {
 #[test]
 fn best_effort_database_prints_a_warning() {
     let redis = Redis::start(&[("appendonly", "no")]).unwrap();
-    let (home, url) = (tempfile::tempdir().unwrap(), format!("redis://127.0.0.1:{}/5", redis.port));
+    let (home, url) = (
+        tempfile::tempdir().unwrap(),
+        format!("redis://127.0.0.1:{}/5?lost_writes=accept", redis.port),
+    );
     let done = run(&mut tenure(home.path(), &url, &["lock", "a", "--", "true"]));
     assert_eq!(done.code, 0, "{}", done.stderr);
     assert!(done.stderr.contains("efficiency only"), "{}", done.stderr);

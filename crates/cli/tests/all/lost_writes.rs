@@ -1,4 +1,4 @@
-//! Real storages lose writes beside running programs, and all of them agree again.
+//! Real storages lose writes beside running programs. The servers restore them, or else all agree again on what is left.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -82,16 +82,17 @@ fn check_rollback(
 }
 
 #[test]
-fn redis_crashes() {
+fn redis_crashes_and_nothing_is_restored() {
     let redis = Redis::start(&[("appendonly", "no")]).unwrap();
-    let server = Server::start_over(&format!("redis://127.0.0.1:{}", redis.port));
+    let server =
+        Server::start_over(&format!("redis://127.0.0.1:{}?lost_writes=accept", redis.port));
     check_rollback(server, |_| save(&redis), |_| crash(&redis));
 }
 
 #[test]
 fn program_without_a_server_releases_again_after_a_crash_of_redis() {
     let redis = Redis::start(&[("appendonly", "no")]).unwrap();
-    let url = format!("redis://127.0.0.1:{}", redis.port);
+    let url = format!("redis://127.0.0.1:{}?lost_writes=accept", redis.port);
     let connect = || blocking::Tenure::connect_to(tenure::Tenure::at(&url).session_ttl(TTL));
     let program = connect().unwrap();
     let grant = program.lock("released").acquire().unwrap();
@@ -111,29 +112,61 @@ fn crash(redis: &Redis) {
     redis.start_again().unwrap();
 }
 
+/// Between `lag` and `lose`, a lock passes to a command, a leader begins, a job runs and a key is removed.
+fn check_restore(url: &str, lag: impl FnOnce(), lose: impl FnOnce()) {
+    let (first, second) = (Server::start_over(url), Server::start_over(url));
+    let run_job =
+        |server: &Server| server.stdout_of(&["once", "job", "--every=1h", "--", "echo", "ran"]);
+    first.stdout_of(&["keys", "add", "removed", "--role=read"]);
+    let mut passing = start_working(&first, &["lock", "passed"]);
+    let mut command = start(&second, &["lock", "passed"]);
+    first.await_waiters("passed", 1);
+    lag();
+    passing.close_input();
+    assert_eq!(command.line(), "works");
+    let leader = start_working(&first, &["elect", "leader", "--value=a"]);
+    assert_eq!(run_job(&first).trim(), "ran");
+    first.stdout_of(&["keys", "rm", "removed"]);
+    lose();
+
+    let exit_status = |name| run(&mut second.tenure(["lock", "-n", name, "--", "true"])).code;
+    eventually("new locks are granted", || {
+        assert!(exit_status("passed") != 0 && exit_status("leader") != 0, "two holders");
+        exit_status("new") == 0 && first.log().contains("pause_ended")
+    });
+    assert_eq!(run_job(&second), "");
+    assert!(!second.stdout_of(&["keys", "ls"]).contains("removed"));
+    for mut holder in [command, leader] {
+        holder.close_input();
+        assert_eq!(holder.end().code, 0);
+    }
+    assert_eq!(exit_status("passed"), 0);
+}
+
 #[test]
-fn standby_of_postgres_is_promoted_too_early() {
+fn redis_crashes_and_the_servers_restore() {
+    let redis = Redis::start(&[]).unwrap();
+    let lag = || drop(redis.ask(&["CONFIG", "SET", "appendonly", "no"]).unwrap());
+    check_restore(&format!("redis://127.0.0.1:{}", redis.port), lag, || crash(&redis));
+}
+
+#[test]
+fn standby_of_postgres_is_promoted_too_early_and_the_servers_restore() {
     let primary = Postgres::start(&[]).unwrap();
     let database = primary.fresh_database().unwrap();
     let standby = primary.replica().unwrap();
     let proxy = Proxy::start(loopback(primary.port), Flow::forward_all);
     let url = format!("postgres://{}@{}/{database}", primary.login(), proxy.address);
-    let detach = |_: &Server| {
-        for (server, setting) in
-            [(&primary, "synchronous_standby_names"), (&standby, "primary_conninfo")]
-        {
-            server.sql("postgres", &format!("ALTER SYSTEM SET {setting} = ''")).unwrap();
-            server.sql("postgres", "SELECT pg_reload_conf()").unwrap();
-        }
-        let standbys = || primary.sql("postgres", "SELECT count(*) FROM pg_stat_replication");
-        eventually("the standby is detached", || standbys().unwrap().trim() == "0");
+    let lag = || {
+        primary.sql("postgres", "ALTER SYSTEM SET synchronous_standby_names = ''").unwrap();
+        primary.sql("postgres", "SELECT pg_reload_conf()").unwrap();
+        standby.stop_following().unwrap();
     };
-    let fail_over = |_: &mut Server| {
+    check_restore(&url, lag, || {
         standby.promote().unwrap();
         primary.kill().unwrap();
         proxy.lead_to(Some(loopback(standby.port)));
-    };
-    check_rollback(Server::start_over(&url), detach, fail_over);
+    });
 }
 
 #[test]

@@ -92,7 +92,7 @@ fn memory_store_is_efficiency_only() {
 #[test]
 fn data_loss_on_restart_is_the_headline() {
     let redis = Redis::start(&[("appendonly", "no")]).unwrap();
-    let url = format!("redis://127.0.0.1:{}", redis.port);
+    let url = format!("redis://127.0.0.1:{}?lost_writes=accept", redis.port);
     let done = vet(&[&url, "--faults", "none"]);
     assert_eq!(done.code, 0, "{}{}", done.stdout, done.stderr);
     let headline = done.stdout.lines().next().unwrap();
@@ -131,9 +131,9 @@ fn redis_passes_fault_injection_and_is_left_clean() {
 }
 
 #[test]
-fn redis_cluster_is_efficiency_only_and_skipped_faults_are_explained() {
+fn redis_cluster_without_the_pause_is_efficiency_only_and_skipped_faults_are_explained() {
     let cluster = Cluster::start().unwrap();
-    let url = format!("redis://127.0.0.1:{}/?cluster=1", cluster.nodes[0].port);
+    let url = format!("redis://127.0.0.1:{}/?cluster=1&lost_writes=accept", cluster.nodes[0].port);
     let done = vet(&[&url, "--json", "--faults", "late"]);
     assert_eq!(done.code, 0, "{}{}", done.stdout, done.stderr);
     let json = report(&done);

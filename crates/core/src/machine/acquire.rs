@@ -48,6 +48,7 @@ impl Machine {
         if let Life::Session(handle) = &request.life {
             self.check_session(handle)?;
         }
+        self.refuse_paused_request(request)?;
         let identity = match self.find_request(request)? {
             Ok(answer) if request.start.is_some() => return self.repeat_start(answer),
             Ok(answer) => return Ok(answer),
@@ -63,6 +64,7 @@ impl Machine {
             return self.start_job(request, owner, identity, start);
         }
         if let Some(id) = self.reentrant_grant(request, &owner)? {
+            self.refuse_while_paused()?;
             return self.reenter(id, request, identity);
         }
         self.check_kinds(&request.wants)?;

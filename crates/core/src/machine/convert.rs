@@ -83,7 +83,7 @@ impl Machine {
                 false => Answer::Granted(Box::new(self.granted(id))),
             });
         }
-        if lock.can_be_exclusive(now) {
+        if lock.can_be_exclusive(now) && !self.is_paused() {
             self.keep_first_token(id, convert);
             self.become_exclusive(id, name);
             return Ok(Answer::Granted(Box::new(self.granted(id))));
@@ -163,7 +163,7 @@ impl Machine {
     /// Grants an upgrade before the queue, once the other holders have released.
     pub(super) fn grant_upgrade(&mut self, name: &LockName) {
         let Some(lock) = self.state.locks.get(name) else { return };
-        let can_be = lock.can_be_exclusive(self.state.now);
+        let can_be = lock.can_be_exclusive(self.state.now) && !self.is_paused();
         let Some(upgrade_id) = lock.upgrade().filter(|_| can_be) else { return };
         let Upgrade { ticket: id, grace_until, .. } = self.state.upgrades[&upgrade_id];
         // Without a listener, an exclusive grant would keep others out although its holder does not know of

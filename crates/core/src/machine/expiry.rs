@@ -28,6 +28,9 @@ impl Machine {
     }
 
     fn end_due(&mut self, due: Due) {
+        if self.postpone_while_paused(due) {
+            return;
+        }
         match due {
             Due::Session(id) => {
                 self.close_session(id, &SessionEnd::Expired);

@@ -15,6 +15,7 @@ impl Machine {
     /// Moves the grant to the calling process, with a new lease and new tokens. The lock is never free in
     /// between.
     pub(super) fn hand_over(&mut self, hand_over: &HandOver) -> RuleResult<Answer> {
+        self.refuse_while_paused()?;
         match &hand_over.life {
             Some(Life::Session(handle)) => self.check_session(handle)?,
             Some(Life::Own(ttl)) => check_ttl(*ttl)?,

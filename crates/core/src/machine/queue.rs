@@ -99,7 +99,8 @@ impl Machine {
     /// the size of its next request, unless an operator resized it.
     pub(super) fn fits_now(&self, lock: &Lock, claim: Claim) -> bool {
         let takes_any_size = !lock.is_held() && lock.resized().is_none();
-        lock.opens_at() <= self.state.now && (takes_any_size || lock.fits(claim))
+        let is_open = lock.opens_at() <= self.state.now && !self.is_paused();
+        is_open && (takes_any_size || lock.fits(claim))
     }
 
     fn remove_from_queues(&mut self, id: TicketId, names: &[LockName]) {
@@ -254,7 +255,7 @@ impl Machine {
 
     /// Whether a request would get this lock at once: no other waiter is first, and the claim fits.
     pub(super) fn is_available(&self, name: &LockName, claim: Claim, id: Option<TicketId>) -> bool {
-        let Some(lock) = self.state.locks.get(name) else { return true };
+        let Some(lock) = self.state.locks.get(name) else { return !self.is_paused() };
         lock.upgrade().is_none()
             && self.fits_now(lock, claim)
             && self.next_in_queue(lock).is_none_or(|first| Some(first) == id)

@@ -7,6 +7,7 @@ mod compact;
 mod deadlock;
 mod head;
 mod loading;
+mod restore;
 mod ticket;
 
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 pub use deadlock::{KnownRecords, RecordCycle, TicketGroup, cycle_in_records};
 pub use head::RecordHead;
 pub(super) use loading::LoadedRecord;
+pub use restore::{MergeTimes, RecordProgress};
 pub use ticket::RecordTicket;
 
 use super::state::ticket::PASSED_OVER;

@@ -64,6 +64,9 @@ impl Machine {
         if self.ticket_of_lease(&amend.new_lease).is_some() {
             return Err(invalid("lease", "is already in use (random id collision)"));
         }
+        if self.hands_over(id, amend) {
+            self.refuse_while_paused()?;
+        }
         let (ttl, expires_in) = match amend.ttl {
             NewTtl::Keep => (ttl.get(), expires_at.since(self.state.now)),
             NewTtl::AtLeast(ttl) => self.extend_grant(id, ttl),
@@ -84,9 +87,13 @@ impl Machine {
         Ok(self.confirm_renewal(id, ttl, expires_in))
     }
 
+    fn hands_over(&self, id: TicketId, amend: &Amend) -> bool {
+        amend.can_hand_over && self.ticket(id).note.as_ref() != Some(&amend.note)
+    }
+
     /// Returns the ticket that has the grant afterwards.
     fn replace_lease_and_note(&mut self, id: TicketId, amend: &Amend) -> TicketId {
-        if amend.can_hand_over && self.ticket(id).note.as_ref() != Some(&amend.note) {
+        if self.hands_over(id, amend) {
             return self.hand_over_by_amend(id, amend);
         }
         self.index.leases.remove(&lease_key(&amend.lease));

@@ -227,7 +227,7 @@ impl Machine {
     pub fn force_deadline(&mut self, deadline: Deadline) {
         let now = self.state.now;
         match deadline {
-            Deadline::Grant(id) => self.expire_now(id),
+            Deadline::Grant(id) => self.set_expiry(id, now),
             Deadline::Grace(id) if self.has_ticket(id) => self.set_grace(id, Some(now)),
             Deadline::Wait(id) => self.time_out_now(id),
             Deadline::Grace(_) => {}
@@ -304,17 +304,16 @@ impl Machine {
         self.state.tickets.contains_key(&id) || self.state.upgrades.contains_key(&id)
     }
 
-    fn expire_now(&mut self, id: TicketId) {
+    pub(super) fn set_expiry(&mut self, id: TicketId, at: Time) {
         self.mark_changed(id);
-        let now = self.state.now;
         let Some(ticket) = self.state.tickets.get_mut(&id) else { return };
         if !ticket.is_granted() {
             return;
         }
         let TicketLife::Own { expires_at, .. } = &mut ticket.life else { return };
-        let before = std::mem::replace(expires_at, now);
+        let before = std::mem::replace(expires_at, at);
         self.index.deadlines.remove(before, Due::Grant(id));
-        self.index.deadlines.add(now, Due::Grant(id));
+        self.index.deadlines.add(at, Due::Grant(id));
     }
 
     fn time_out_now(&mut self, id: TicketId) {

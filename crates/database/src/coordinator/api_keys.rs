@@ -1,19 +1,31 @@
 //! API keys that operators create at run time. Each has a record. Their expiry is a date, because they may outlive
 //! every process.
+//!
+//! Each change has a higher version, and a removal leaves an expired key for an hour. So after a loss of writes, the latest
+//! change that any server remembers wins.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+
 use serde::{Deserialize, Serialize};
-use tenure_core::{Answer, KeyName, KeyRecord, Refusal, SubmitError, Unready, WallTime, limits};
-use tenure_store::{Expected, Found, Key, Page, Prefix, Written};
+use tenure_core::{
+    Answer, KeyName, KeyRecord, Refusal, Sections, SubmitError, Unready, WallTime, limits,
+    long_timer,
+};
+use tenure_runtime::Moment;
+use tenure_store::{Expected, Found, Key, Page, Prefix, Revision, Written};
 
 use crate::answers::refused;
 use crate::conditional_write::{ConditionalWrite, WriteOutcome};
 use crate::context::{read_error, unreadable_record};
 use crate::coordinator::Coordinator;
 use crate::meta::{Meta, meta_key};
-use crate::record::{Authorship, BadRecord, decode, encode, format_of};
+use crate::metrics::RestoredKind;
+use crate::options::Scope;
+use crate::pause::RECOVERING;
+use crate::record::{Authorship, BadRecord, decode_with_sections, encode, format_of};
 use crate::scheduler::Flow;
 
 /// Prefix of the records of API keys.
@@ -21,6 +33,22 @@ const KEYS: &str = "keys/";
 
 /// Attempts of a write when others change the record.
 const TRIES_MAX: usize = 20;
+
+/// How long the record of a removed key stays.
+const REMOVED_RETENTION: Duration = Duration::from_secs(3600);
+
+/// The tag of the section with [`StoredKey::version`].
+const VERSION: u32 = 1;
+
+#[derive(Default)]
+pub(super) struct KnownKeys {
+    /// The last list, with the own changes since.
+    keys: BTreeMap<Key, StoredKey>,
+    listed_at: Moment,
+    own_changes: u64,
+}
+
+type ListedKeys = BTreeMap<Key, (StoredKey, Revision)>;
 
 impl Coordinator {
     pub(crate) async fn put_key(&self, record: KeyRecord) -> Result<Answer, SubmitError> {
@@ -31,17 +59,25 @@ impl Coordinator {
             return Ok(refused(Refusal::Limit(limit)));
         }
         let key = record_key(&record.name);
-        let value = StoredKey { record, put_at: self.context.wall() }.encode();
-        self.replace(&key, Some(value)).await.map(|_| Answer::Done)
+        self.replace(&key, StoredKey { record, put_at: self.context.wall(), version: 0 })
+            .await
+            .map(|_| Answer::Done)
     }
 
     pub(crate) async fn remove_key(&self, name: &KeyName) -> Result<Answer, SubmitError> {
-        let key = &record_key(name);
+        let (key, began) = (&record_key(name), self.context.now());
         for _ in 0..TRIES_MAX {
-            if self.replace(key, None).await? {
+            let was_valid = self.replace(key, StoredKey::expired(name)).await?;
+            if was_valid == Some(true) {
                 return Ok(Answer::Done);
             }
-            if !self.context.reads_may_be_stale || self.confirm_absent(name).await? {
+            if !self.context.is_restored_since(began) {
+                return Err(RECOVERING);
+            }
+            if was_valid.is_some()
+                || !self.context.reads_may_be_stale
+                || self.confirm_absent(name).await?
+            {
                 return Ok(refused(Refusal::NotFound { what: "key" }));
             }
         }
@@ -62,24 +98,29 @@ impl Coordinator {
         Ok(true)
     }
 
-    /// Replaces or deletes a record, unless it has a later format version. Returns whether it had a valid key.
-    async fn replace(&self, key: &Key, value: Option<Bytes>) -> Result<bool, SubmitError> {
+    /// Replaces a record, unless it has a later format version. Returns whether it had a valid key. `None`: there was no
+    /// record to remove.
+    async fn replace(&self, key: &Key, mut new: StoredKey) -> Result<Option<bool>, SubmitError> {
         for _ in 0..TRIES_MAX {
             let found = self.context.get(&Flow::API_KEYS.into(), key).await.map_err(read_error)?;
             let is_expired = |it| remaining_key(it, self.context.wall()).is_none();
             let has_expired = matches!(&found, Found::Row(row) if StoredKey::decode(&row.value).is_ok_and(is_expired));
-            let expected = match found {
+            let (expected, order) = match found {
                 Found::Row(row) => match format_of(&row.value) {
                     Err(newer @ BadRecord::Newer { .. }) => {
                         return Err(read_error(unreadable_record(newer.at(key))));
                     }
-                    _ => Expected::Revision(row.revision),
+                    _ => (Expected::Revision(row.revision), row.revision.order()),
                 },
-                Found::Absent { .. } if value.is_none() => return Ok(false),
-                Found::Absent { .. } => Expected::Absent,
+                Found::Absent { .. } if new.is_removed() => return Ok(None),
+                Found::Absent { floor } => (Expected::Absent, floor),
             };
-            if self.try_write(key, value.clone(), expected).await? {
-                return Ok(!has_expired);
+            new.version = order.max(self.context.store.failover_floor(key)) + 1;
+            if self.try_write(key, Some(new.encode()), expected).await? {
+                let mut known = self.known_keys.lock();
+                known.keys.insert(key.clone(), new);
+                known.own_changes += 1;
+                return Ok(Some(!has_expired));
             }
         }
         Err(SubmitError::Unavailable(Unready::Overloaded))
@@ -105,10 +146,22 @@ impl Coordinator {
         }
     }
 
-    /// The keys that have not expired, with their remaining lifetimes.
+    /// The keys that have not expired, with their remaining lifetimes. After a loss of writes, it first restores them.
     pub(crate) async fn keys(&self) -> Result<Vec<KeyRecord>, SubmitError> {
+        let (had_restored, changes) = (self.has_restored(), self.known_keys.lock().own_changes);
+        let mut listed = self.list_keys().await?;
+        if had_restored && self.has_restored() {
+            self.remember_keys(&listed, changes);
+        } else if self.restore_keys(&listed).await? {
+            listed = self.list_keys().await?;
+        }
+        let now = self.context.wall();
+        Ok(listed.into_values().filter_map(|(stored, _)| remaining_key(stored, now)).collect())
+    }
+
+    async fn list_keys(&self) -> Result<ListedKeys, SubmitError> {
         let prefix = Prefix::new(KEYS).expect("a word is a prefix");
-        let (mut keys, mut after) = (Vec::new(), None);
+        let (mut keys, mut after) = (ListedKeys::new(), None);
         loop {
             let page = Page { after: after.take(), limit: tenure_store::PAGE_ROWS_MAX };
             let listed = self
@@ -121,12 +174,49 @@ impl Coordinator {
                 let stored = StoredKey::decode(&row.value);
                 let stored =
                     stored.map_err(|error| read_error(unreadable_record(error.at(&key))))?;
-                keys.extend(remaining_key(stored, self.context.wall()));
+                keys.insert(key, (stored, row.revision));
             }
             if !listed.more {
                 return Ok(keys);
             }
         }
+    }
+
+    /// Remembers a list, unless it may lack an own change. `changes` is their number before it.
+    fn remember_keys(&self, listed: &ListedKeys, changes: u64) {
+        let delete_at = self.context.now() + long_timer(REMOVED_RETENTION);
+        for (key, (stored, revision)) in listed {
+            if stored.is_removed() && self.context.scope == Scope::All {
+                self.context.maintenance.schedule_deletion(key.clone(), *revision, delete_at);
+            }
+        }
+        let mut known = self.known_keys.lock();
+        if known.own_changes == changes {
+            known.listed_at = self.context.now();
+            known.keys =
+                listed.iter().map(|(key, (stored, _))| (key.clone(), stored.clone())).collect();
+        }
+    }
+
+    /// Writes back the remembered changes that a list lacks. Returns whether there were any.
+    async fn restore_keys(&self, listed: &ListedKeys) -> Result<bool, SubmitError> {
+        let (mut lost, listed_at) = {
+            let known = self.known_keys.lock();
+            (known.keys.clone(), known.listed_at)
+        };
+        // After a longer time, the record of an absent key may have been deleted after its removal.
+        let is_recent = self.context.now().since(listed_at) < long_timer(REMOVED_RETENTION);
+        lost.retain(|key, known| {
+            listed.get(key).map_or(is_recent, |(it, _)| it.version < known.version)
+        });
+        for (key, known) in &lost {
+            let expected = listed.get(key).map_or(Expected::Absent, |it| Expected::Revision(it.1));
+            if !self.try_write(key, Some(known.encode()), expected).await? {
+                return Err(RECOVERING);
+            }
+            self.context.metrics.count_restored(RestoredKind::Key);
+        }
+        Ok(!lost.is_empty())
     }
 
     pub(crate) async fn raise_epoch(&self, epoch: u64) -> Result<Answer, SubmitError> {
@@ -182,6 +272,9 @@ fn record_key(name: &KeyName) -> Key {
 struct StoredKey {
     record: KeyRecord,
     put_at: WallTime,
+    /// Higher than that of each earlier change, also of a lost one. 0 if an earlier program has written the record.
+    #[serde(skip)]
+    version: u64,
 }
 
 impl StoredKey {
@@ -198,14 +291,21 @@ impl StoredKey {
             expires_in: Some(Duration::ZERO),
             by: name.clone(),
         };
-        StoredKey { record, put_at: WallTime(0) }
+        StoredKey { record, put_at: WallTime(0), version: 0 }
+    }
+
+    fn is_removed(&self) -> bool {
+        self.record == Self::expired(&self.record.name).record
     }
 
     fn encode(&self) -> Bytes {
-        encode(self)
+        let mut sections = Sections::default();
+        sections.put(VERSION, &self.version);
+        if sections.is_empty() { encode(self) } else { encode(&(self, sections)) }
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, BadRecord> {
-        decode(bytes)
+        let (stored, mut sections) = decode_with_sections(bytes)?;
+        Ok(StoredKey { version: sections.take(VERSION)?, ..stored })
     }
 }

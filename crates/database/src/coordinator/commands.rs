@@ -17,6 +17,11 @@ impl Coordinator {
         command: Command,
     ) -> Result<Reply, SubmitError> {
         self.accepts_commands()?;
+        if matches!(command, Command::Acquire(_) | Command::HandOver(_))
+            && !self.context.health.is_silent()
+        {
+            self.await_listing().await?;
+        }
         let at_lock = |name: LockName, command| async move {
             self.locks.submit_to_lock(&name, command).await
         };

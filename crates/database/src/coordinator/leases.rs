@@ -16,6 +16,7 @@ use crate::answers::{partial_error, refused, unknown_lease};
 use crate::coordinator::Coordinator;
 use crate::locks::several::step::MultiLockStep;
 use crate::locks::several::visit::{OnRefusal, Visit};
+use crate::pause::RECOVERING;
 use crate::scheduler::Flows;
 use crate::sessions::{SessionError, Sharing};
 
@@ -27,6 +28,7 @@ impl Coordinator {
         name: Option<&LockName>,
         hash: &[u8; 32],
     ) -> Result<Vec<LockName>, SubmitError> {
+        let began = self.context.now();
         let mut known = self.locks.index.lock().locks_of_lease(hash);
         if known.is_empty() {
             match name {
@@ -36,7 +38,12 @@ impl Coordinator {
             known = self.locks.index.lock().locks_of_lease(hash);
         }
         if known.is_empty() {
-            return Ok(name.into_iter().cloned().collect());
+            let is_certain = name.is_some() || self.context.is_restored_since(began);
+            return if is_certain {
+                Ok(name.into_iter().cloned().collect())
+            } else {
+                Err(RECOVERING)
+            };
         }
         // Some locks of the lease may not have been observed here yet. Locks are only ever removed from a lease, so
         // the shortest list is the latest.

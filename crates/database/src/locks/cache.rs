@@ -7,6 +7,7 @@ mod idle;
 pub(crate) mod index;
 mod observed_deadlines;
 mod reader;
+pub(crate) mod remembered;
 mod resync;
 pub(crate) mod snapshot;
 mod watch;

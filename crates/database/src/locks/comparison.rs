@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
-    Agreement, KeyName, LockName, RecordTicket, SessionId, StatedState, Statement, SubmitError,
+    Agreement, KeyName, LockName, Machine, RecordTicket, SessionId, StatedState, Statement,
+    SubmitError,
 };
 
 use crate::context::read_error;
@@ -36,12 +37,15 @@ impl Locks {
         if self.agrees_with_recent_read(stated, &flow, session.ttl / 2).await? {
             return Ok(Agreement::Same);
         }
-        let mut machine = self.current_machine(&stated.name, flow).await?.unwrap_or_default();
-        machine.attach_session(&session, machine.now());
-        if let Some(entry) = self.known_entry(&stated.name) {
-            entry.state.lock().summary.metadata.restore_numbers(&mut machine);
-        }
-        Ok(match (machine.compare(stated), stated.state) {
+        let compare = |mut machine: Machine| {
+            machine.attach_session(&session, machine.now());
+            if let Some(entry) = self.known_entry(&stated.name) {
+                entry.state.lock().summary.metadata.restore_numbers(&mut machine);
+            }
+            machine.compare(stated)
+        };
+        let agreement = self.ask_current(&stated.name, flow, compare, |it| *it == Agreement::Same);
+        Ok(match (agreement.await?, stated.state) {
             (Agreement::Ended | Agreement::Unexplained, StatedState::Holds { token, .. })
                 if self.sessions.has_released(stated, token) || self.is_left_out(stated) =>
             {

@@ -9,16 +9,19 @@ use std::sync::Arc;
 use futures::future::try_join_all;
 use tenure_core::job::{Job, NamedJob};
 use tenure_core::{
-    Attributes, Change, FoundLock, GrantView, Holder, HolderWait, KeyName, KnownRecords, LockName,
-    LockView, Machine, Occupancy, Page, Participant, Queued, RecalledGrant, Receipt, RecordState,
-    RecordTicket, Search, SessionId, SessionView, Sort, SubmitError, TicketGroup, TicketId, Token,
-    WaitLink, limits,
+    Answer, Attributes, Change, FoundLock, GrantView, Holder, HolderWait, KeyName, KnownRecords,
+    LockName, LockView, Machine, Occupancy, Page, Participant, Queued, RecalledGrant, Receipt,
+    RecordState, RecordTicket, RequestId, Search, SessionId, SessionView, Sort, SubmitError,
+    TicketGroup, TicketId, Token, WaitLink, limits,
 };
+use tenure_runtime::Moment;
 
 use crate::context::read_error;
 use crate::locks::Locks;
 use crate::locks::cache::entry::LockEntry;
 use crate::locks::cache::snapshot::RecordSnapshot;
+use crate::options::Scope;
+use crate::pause::RECOVERING;
 use crate::scheduler::{Activity, Flow, Flows};
 use crate::sessions::SessionStatus;
 
@@ -70,8 +73,39 @@ impl Locks {
         Ok(machine_of_entry(self, &entry))
     }
 
-    /// Like [`Self::read_machine`], but never stale: for answers that clients act on.
-    pub(crate) async fn current_machine(
+    /// For answers that clients act on. While lost writes may be restored, only one that `is_certain` is returned.
+    pub(super) async fn ask_current<T>(
+        self: &Arc<Self>,
+        name: &LockName,
+        flow: Flow,
+        ask: impl FnOnce(Machine) -> T,
+        is_certain: impl FnOnce(&T) -> bool,
+    ) -> Result<T, SubmitError> {
+        let began = self.context.now();
+        let answer = ask(self.current_machine(name, flow).await?.unwrap_or_default());
+        self.check_restored(name, began, is_certain(&answer)).map(|()| answer)
+    }
+
+    /// Fails if a read that began at `began` may lack lost writes. `is_certain`: those of other servers would not matter.
+    fn check_restored(
+        &self,
+        name: &LockName,
+        began: Moment,
+        is_certain: bool,
+    ) -> Result<(), SubmitError> {
+        let lacks_writes = self.context.last_loss() > 0
+            && self.known_entry(name).is_some_and(|it| !it.state.lock().remembered.is_empty());
+        let is_restored = is_certain || self.context.is_restored_since(began);
+        if is_restored && !lacks_writes { Ok(()) } else { Err(RECOVERING) }
+    }
+
+    /// A program without a server shows what is stored, because nobody may be there to end the pause.
+    fn check_view(&self, name: &LockName, began: Moment) -> Result<(), SubmitError> {
+        self.check_restored(name, began, self.context.scope == Scope::Own)
+    }
+
+    /// Like [`Self::read_machine`], but never stale.
+    async fn current_machine(
         self: &Arc<Self>,
         name: &LockName,
         flow: Flow,
@@ -91,7 +125,9 @@ impl Locks {
         flows: &Flows,
         name: &LockName,
     ) -> Result<LockView, SubmitError> {
+        let began = self.context.now();
         let machine = self.read_machine(flows, name, Self::machine_for_display).await?;
+        self.check_view(name, began)?;
         let mut machine = machine.unwrap_or_default();
         machine.find_outer_locks(|lease| Some(self.grant(lease)?.0));
         let mut view = machine.lock(name);
@@ -118,7 +154,9 @@ impl Locks {
         flows: &Flows,
         name: &LockName,
     ) -> Result<Option<Arc<Job>>, SubmitError> {
+        let began = self.context.now();
         let machine = self.read_machine(flows, name, Self::machine_of).await?;
+        self.check_view(name, began)?;
         Ok(machine.and_then(|machine| machine.job(name).cloned()))
     }
 
@@ -202,9 +240,9 @@ impl Locks {
         names: &[LockName],
     ) -> Result<Vec<Occupancy>, SubmitError> {
         let flow = Flow::of_redis_read(names.iter().find_map(|name| self.key_of_holder(name)));
-        let machines = names.iter().map(|name| self.current_machine(name, flow.clone()));
-        let machines = try_join_all(machines).await?.into_iter().map(Option::unwrap_or_default);
-        Ok(machines.zip(names).map(|(machine, name)| machine.occupancy(name)).collect())
+        let is_held = |it: &Occupancy| matches!(it, Occupancy::Held(_));
+        let read = |name| self.ask_current(name, flow.clone(), |it| it.occupancy(name), is_held);
+        try_join_all(names.iter().map(read)).await
     }
 
     pub(crate) async fn has_receipt(
@@ -212,8 +250,19 @@ impl Locks {
         name: &LockName,
         receipt: Receipt,
     ) -> Result<bool, SubmitError> {
-        let machine = self.current_machine(name, Flow::of_redis_read(None)).await?;
-        Ok(machine.is_some_and(|machine| machine.has_receipt(receipt)))
+        let ask = |machine: Machine| machine.has_receipt(receipt);
+        self.ask_current(name, Flow::of_redis_read(None), ask, |has_it| *has_it).await
+    }
+
+    pub(crate) async fn find(
+        self: &Arc<Self>,
+        by: &KeyName,
+        name: &LockName,
+        id: &RequestId,
+        key: Option<KeyName>,
+    ) -> Result<Answer, SubmitError> {
+        let flow = Flow { key, ..Flow::HOLDER_READ };
+        self.ask_current(name, flow, |machine| machine.find(by, name, id), |_| false).await
     }
 
     /// The API key of an observed holder.
@@ -281,8 +330,8 @@ impl Locks {
         key: Option<KeyName>,
     ) -> Result<(bool, Option<Token>), SubmitError> {
         let flow = if self.key_of_holder(name).is_some() { Flow::HOLDER_READ } else { Flow::READ };
-        let machine = self.current_machine(name, Flow { key, ..flow }).await?;
-        Ok(machine.unwrap_or_default().check(name, token))
+        let ask = |machine: Machine| machine.check(name, token);
+        self.ask_current(name, Flow { key, ..flow }, ask, |(is_live, _)| *is_live).await
     }
 
     /// A lock as a list shows it. `None` if the page does not have it.

@@ -9,6 +9,7 @@ pub(crate) mod outcome;
 pub(crate) mod pending;
 mod replies;
 pub(crate) mod request_worker;
+mod restore;
 mod session_checks;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,6 +31,7 @@ use crate::locks::Locks;
 use crate::locks::cache::entry::{LockEntry, PendingCommand, WorkItems};
 use crate::locks::cache::snapshot::RecordSnapshot;
 use crate::locks::several::deadlock::PlannedRecords;
+use crate::locks::stored::record::lock_key;
 use crate::locks::worker::decide::{BatchInput, BatchResult, acquire_of, decide};
 use crate::options::Scope;
 use crate::scheduler::Flows;
@@ -221,10 +223,12 @@ impl Locks {
         batch: &mut CommandBatch,
     ) -> Result<BatchOutcome, SubmitError> {
         let newest = batch.pending.iter().map(|pending| pending.received_at).max();
-        let snapshot = self.snapshot(flows, entry, batch.fresh_from).await?;
-        let snapshot = self.above_lost_writes(&entry.name, snapshot);
-        let snapshot = RecordSnapshot { format: self.context.format(), ..snapshot };
-        let input = self.batch_input(flows, entry, batch, &snapshot.content.state).await?;
+        let (snapshot, is_paused) = self.state_to_change(flows, entry, batch).await?;
+        if let Some(outcome) = self.restore(flows, entry, batch, &snapshot).await {
+            return Ok(outcome);
+        }
+        let input =
+            self.batch_input(flows, entry, batch, &snapshot.content.state, is_paused).await?;
         let renewed = renewed_sessions(&snapshot.content.state, &input);
         // The validity of grants counts from here, before the write begins.
         let at = self.context.now();
@@ -267,6 +271,26 @@ impl Locks {
             true => BatchOutcome::Decided { decision: Box::new(decision), at },
             false => BatchOutcome::Again,
         })
+    }
+
+    /// The last known state of the record, prepared for the next write, and whether grants pause.
+    async fn state_to_change(
+        &self,
+        flows: &Flows,
+        entry: &LockEntry,
+        batch: &CommandBatch,
+    ) -> Result<(RecordSnapshot, bool), SubmitError> {
+        let snapshot = self.snapshot(flows, entry, batch.fresh_from).await?;
+        let mut snapshot = self.above_lost_writes(&entry.name, snapshot);
+        snapshot.format = self.context.format();
+        let is_paused = self.context.is_paused();
+        if is_paused {
+            snapshot
+                .content
+                .state
+                .skip_ticket_ids(self.context.store.failover_floor(&lock_key(&entry.name)));
+        }
+        Ok((snapshot, is_paused))
     }
 
     /// Before a grant of a session is reported, this coordinator needs a recent keep-alive of the session. Returns

@@ -50,7 +50,7 @@ impl Sessions {
         mut row: (Revision, SessionRecord),
     ) {
         if self.context.has(InjectedBug::EndsUnconditionally) {
-            entry.state.lock().row = None;
+            entry.state.lock().invalidate();
             row = self.row(flows, id, entry).await.ok().flatten().unwrap_or(row);
         }
         self.mark_ended(flows, id, entry, row, SessionEnd::Expired).await;
@@ -80,11 +80,13 @@ impl Sessions {
                 Some(end)
             }
             // The write was never sent, and a new read would count the TTL again.
-            WriteOutcome::Failed(SubmitError::Unavailable(Unready::Overloaded)) => None,
+            WriteOutcome::Failed(SubmitError::Unavailable(
+                Unready::Overloaded | Unready::Recovering,
+            )) => None,
             _ => {
                 let mut state = entry.state.lock();
                 if state.row.as_ref().is_some_and(|(known, _)| *known == revision) {
-                    state.row = None;
+                    state.invalidate();
                 }
                 None
             }

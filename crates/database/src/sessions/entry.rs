@@ -37,6 +37,8 @@ pub(crate) struct SessionEntry {
 #[derive(Debug, Default)]
 pub(crate) struct SessionState {
     pub(crate) row: Option<(Revision, SessionRecord)>,
+    /// What `invalidate` has removed. The database may have lost it.
+    previous: Option<(Revision, SessionRecord)>,
     /// When the latest keep-alive or checkpoint was seen first.
     pub(crate) seen: Moment,
     /// How long the session had been without a keep-alive then, at least.
@@ -75,13 +77,22 @@ impl SessionState {
         } else if before.is_some_and(|(_, known)| known.idle_for != record.idle_for) {
             (self.seen, self.idle_when_seen) = (at, self.idle_for(at).max(record.idle_for));
         }
-        self.row = Some((revision, record));
+        (self.row, self.previous) = (Some((revision, record)), None);
         true
     }
 
+    /// The record must be read before the next decision, and its time counts anew.
+    pub(super) fn invalidate(&mut self) {
+        self.previous = self.row.take().or(self.previous.take());
+    }
+
+    /// The last known record, even if it is outdated.
+    pub(super) fn last_row(&self) -> Option<&(Revision, SessionRecord)> {
+        self.row.as_ref().or(self.previous.as_ref())
+    }
+
     pub(super) fn observe_absent(&mut self) {
-        self.row = None;
-        self.absent = true;
+        (self.row, self.previous, self.absent) = (None, None, true);
     }
 
     /// The grants lost within `span`.

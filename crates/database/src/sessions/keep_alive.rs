@@ -118,12 +118,12 @@ impl Sessions {
                 }
                 // It was executed. Another write could lose its response in the same way.
                 WriteOutcome::Overwritten => {
-                    entry.state.lock().row = None;
+                    entry.state.lock().invalidate();
                     self.row(flows, id, &entry).await.map_err(SessionError::Submit)?;
                     self.note_own_keep_alive(id, started_at + ttl);
                 }
                 WriteOutcome::Conflict => {
-                    entry.state.lock().row = None;
+                    entry.state.lock().invalidate();
                     if self.context.now().since(requested_at) < REQUEST_TIMEOUT {
                         continue;
                     }

@@ -49,7 +49,9 @@ impl Sessions {
                     self.observe(id, revision, record);
                     break;
                 }
-                WriteOutcome::Overwritten | WriteOutcome::Conflict => entry.state.lock().row = None,
+                WriteOutcome::Overwritten | WriteOutcome::Conflict => {
+                    entry.state.lock().invalidate()
+                }
                 WriteOutcome::Failed(_) | WriteOutcome::Unknown => break,
             }
         }

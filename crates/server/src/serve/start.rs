@@ -487,7 +487,8 @@ async fn open_database(
         runtime: Arc::new(SystemRuntime::current()),
         observer: Some(observer),
     };
-    let database = Database::open(options).await?;
+    let open = if config.exit_with_stdin { Database::open_short_lived } else { Database::open };
+    let database = open(options).await?;
     database.keep_changes_for(config.changes_kept);
     for warning in &database.status().warnings {
         tracing::warn!(event = "store_warning", store = %url, warning);

@@ -18,6 +18,7 @@ use tenure_core::{
 use tenure_database::Database;
 
 use super::{Backend, BackendFuture, Freshness};
+use crate::error::Error;
 use crate::feed::{ChangeSource, Cursor, Event, InvalidCursor, OLDEST, Subscription};
 use crate::messages::Messages;
 use crate::page;
@@ -342,7 +343,10 @@ impl Backend for Database {
     }
 
     fn status(&self) -> BackendStatus {
-        let status = self.status();
+        let mut status = self.status();
+        if self.is_paused() {
+            status.warnings.extend(Error::unavailable(Unready::Recovering).detail.take());
+        }
         BackendStatus {
             ready: status.ready,
             reason: status.reason,

@@ -59,14 +59,14 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     database: "Apache Cassandra, ScyllaDB's protocol",
     examples: &["cassandra://user:password@host:9042/tenure"],
     port: Some(9042),
-    options: &["timeout", "tls", "ca", "cert", "key"],
+    options: &["timeout", "tls", "ca", "cert", "key", "lost_writes"],
     oldest: "4.0",
     tested: "5.0.8",
     native_watch: false,
     native_publish: false,
     total_order: false,
-    refused: "Cassandra before 4.0; a keyspace with more replicas than nodes; a keyspace with tablets, if the ScyllaDB version has no conditional writes in them; tables of another version",
-    efficiency_only: "`commitlog_sync: periodic` (the default of Cassandra), or if that setting cannot be read; versions that lose writes",
+    refused: "`commitlog_sync: periodic` (the default of Cassandra), or if that setting cannot be read; Cassandra before 4.0; a keyspace with more replicas than nodes; a keyspace with tablets, if the ScyllaDB version has no conditional writes in them; tables of another version",
+    efficiency_only: "with `lost_writes=accept`: a `commitlog_sync` that is otherwise refused; versions that lose writes",
     ..DriverInfo::DEFAULTS
 };
 

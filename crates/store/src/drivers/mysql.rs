@@ -4,6 +4,7 @@ mod batches;
 mod connector;
 mod dialect;
 mod durability;
+mod losses;
 mod role;
 mod settings;
 mod setup;
@@ -44,7 +45,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     database: "MariaDB, MySQL",
     examples: &["mysql://user:password@host:3306/database"],
     port: Some(3306),
-    options: &["timeout", "changes", "connections", "tls", "ca", "cert", "key"],
+    options: &["timeout", "changes", "connections", "tls", "ca", "cert", "key", "lost_writes"],
     oldest: "MariaDB 10.11, MySQL 8.0.29",
     tested: "MariaDB 10.11.19 and the newest MySQL, but not Galera",
     native_watch: false,
@@ -53,8 +54,8 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     survives: Survives::Restart,
     refused: "`innodb_flush_log_at_trx_commit` other than 1; a binary log with `sync_binlog` other \
         than 1 or `binlog_format=STATEMENT`; `innodb_flush_method=nosync`; `max_allowed_packet` \
-        below 1.1 MB; `read_only`; tables with another engine than InnoDB",
-    efficiency_only: "several hosts; semi-synchronous replication; Galera; versions that lose writes",
+        below 1.1 MB; `read_only`; tables with another engine than InnoDB; Galera",
+    efficiency_only: "with `lost_writes=accept`: several hosts, semi-synchronous replication or Galera; versions that lose writes",
     ..DriverInfo::DEFAULTS
 };
 
@@ -63,6 +64,7 @@ pub(super) struct MySql {
     options: SqlOptions,
     pool: Pool<MySqlConnector>,
     low_marks: LowMarks,
+    accepts_lost_writes: bool,
     durable: DurableCounters,
     /// Whether the user can call the procedure for batches.
     has_batches: bool,
@@ -147,6 +149,19 @@ impl Tables for MySql {
 
     fn low_mark(&self, partition: usize) -> i64 {
         self.low_marks.of(partition)
+    }
+
+    fn loss_mark(&self) -> i64 {
+        self.low_marks.loss()
+    }
+
+    fn reports_losses(&self) -> bool {
+        !self.accepts_lost_writes
+    }
+
+    async fn read_marks(&self) -> Result<(), StoreError> {
+        let read = query!(self.pool, |connection| losses::notice(connection, &self.low_marks));
+        Ok(read.await??)
     }
 
     async fn write(&self, write: Write<'_>) -> Result<Option<u64>, StoreError> {

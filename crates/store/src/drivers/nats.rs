@@ -55,14 +55,15 @@ pub(super) const INFO: DriverInfo = DriverInfo {
         "discover",
         "replicas",
         "sync",
+        "lost_writes",
     ],
     oldest: "2.9; for `sync=always`, 2.10",
     tested: "2.9.10, with one server and three, in a bucket without replicas; a recent one with replicas",
     reads: Reads::MayBeStale,
-    refused: "a bucket with replicas if any server is older than 2.9.21; streams that delete \
+    refused: "a URL without `sync=always`; a bucket with replicas if any server is older than 2.9.21; streams that delete \
         messages (`max_age`, `max_bytes`, `max_msgs`), are stored in memory, or have \
         `persist_mode: async`, mirrors or sources; copied streams; servers without JetStream",
-    efficiency_only: "unless the servers have `sync_interval: always` and the URL has `sync=always`; two replicas; versions that lose writes",
+    efficiency_only: "with `lost_writes=accept` in place of `sync=always`; two replicas; versions that lose writes",
     ..DriverInfo::DEFAULTS
 };
 

@@ -39,6 +39,18 @@ fn seconds(text: &str) -> Option<f64> {
     Some(sum)
 }
 
+/// The option `lost_writes=accept`: the user prefers two holders after a loss to a pause or a refusal.
+pub(super) fn accepts_lost_writes(url: &StoreUrl) -> Result<bool, BadUrl> {
+    match url.option("lost_writes") {
+        None => Ok(false),
+        Some("accept") => Ok(true),
+        Some(other) => Err(BadUrl::Part {
+            part: "the option `lost_writes`",
+            why: format!("can only be `accept`, not `{other}`"),
+        }),
+    }
+}
+
 /// Certificates for TLS, as PEM.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Tls {

@@ -4,6 +4,7 @@ mod connector;
 mod dialect;
 mod layout;
 mod login;
+mod losses;
 mod notifications;
 mod pooler;
 mod settings;
@@ -55,6 +56,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
         "cert",
         "key",
         "tables",
+        "lost_writes",
         "application_name",
         "options",
     ],
@@ -62,7 +64,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     tested: "15.18",
     total_order: false,
     refused: "`fsync=off`; replicas; `default_transaction_read_only`; PgBouncer without `pool_mode=session`; PostgreSQL before 12; tables of another version",
-    efficiency_only: "asynchronous standbys; `full_page_writes=off`; versions that lose writes",
+    efficiency_only: "asynchronous standbys with `lost_writes=accept`; `full_page_writes=off`; versions that lose writes",
     ..DriverInfo::DEFAULTS
 };
 
@@ -72,6 +74,7 @@ pub(super) struct Postgres {
     tables: layout::TablesOption,
     pool: Pool<PgConnector>,
     low_marks: LowMarks,
+    accepts_lost_writes: bool,
     confirmations: standby::Confirmations,
     /// A separate connection for notifications, so that requests do not wait for them.
     notifier_pool: Pool<PgHosts>,
@@ -159,6 +162,19 @@ impl Tables for Postgres {
         self.low_marks.of(partition)
     }
 
+    fn loss_mark(&self) -> i64 {
+        self.low_marks.loss()
+    }
+
+    fn reports_losses(&self) -> bool {
+        !self.accepts_lost_writes
+    }
+
+    async fn read_marks(&self) -> Result<(), StoreError> {
+        let read = query!(self.pool, |connection| losses::notice(connection, &self.low_marks));
+        Ok(read.map_err(QueryError::into_read_error)??)
+    }
+
     async fn write(&self, write: Write<'_>) -> Result<Option<u64>, StoreError> {
         let drawn = self.pool.retry(|mut pooled| {
             Box::pin(async move {
@@ -184,7 +200,7 @@ impl Tables for Postgres {
 
     fn is_confirmed(&self, partition: usize, revision: u64) -> bool {
         // A write from before a jump of the counter may be one that the failover has lost.
-        self.low_mark(partition) - revision.cast_signed() < sql::COUNTER_JUMP_MIN
+        !self.has_failed_over_since(partition, revision)
             && (self.confirmations.has(partition, revision) || self.confirmations.is_unreplicated())
     }
 

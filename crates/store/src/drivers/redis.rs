@@ -7,14 +7,16 @@ mod connection;
 mod error;
 mod hash_tags;
 mod list;
+mod losses;
 mod nodes;
 mod scripts;
+mod sentinels;
 mod server_info;
 mod topics;
 mod watch;
 
 use std::collections::HashSet;
-use std::sync::atomic::{AtomicU64, Ordering};
+
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -27,7 +29,8 @@ use tokio::time::Instant;
 
 use self::connection::{Address, Login, RedisConnection, number, text_of};
 use self::error::{CommandError, UNEXPECTED_RESULT};
-use self::hash_tags::{HashTag, TAGS};
+use self::hash_tags::HashTag;
+use self::losses::Losses;
 use self::nodes::{Nodes, Topology};
 use self::scripts::{ScriptCall, text};
 use self::server_info::ServerInfo;
@@ -66,6 +69,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
         "cert",
         "cluster",
         "key",
+        "lost_writes",
         "sentinel",
         "sentinel_password",
         "sentinel_user",
@@ -77,7 +81,7 @@ pub(super) const INFO: DriverInfo = DriverInfo {
     total_order: false,
     survives: Survives::Restart,
     refused: "`maxmemory-policy allkeys-…`; a cluster without `cluster=1`, a single server with it; Redis before 7.0; servers without `run_id` in `INFO`",
-    efficiency_only: "replicas, Sentinel and Cluster; without `appendonly yes`, `appendfsync always` and `no-appendfsync-on-rewrite no`, or if these cannot be read; versions that lose writes",
+    efficiency_only: "with `lost_writes=accept`, unless Redis is one server, of a version that loses no writes, with `appendonly yes`, `appendfsync always` and `no-appendfsync-on-rewrite no`",
     ..DriverInfo::DEFAULTS
 };
 
@@ -86,17 +90,19 @@ pub(super) const INFO: DriverInfo = DriverInfo {
 pub(super) struct Redis(Arc<RedisInner>);
 
 struct RedisInner {
-    nodes: Nodes,
+    nodes: Arc<Nodes>,
     capabilities: Capabilities,
-    /// The counter of each tag after its last failover or restart, as far as this client knows.
-    floors: [AtomicU64; TAGS],
+    losses: Mutex<Losses>,
+    accepts_lost_writes: bool,
+    /// Whether a master that does not sync has just started. If it is empty, it may have had locks a moment ago.
+    may_have_been_emptied: bool,
     /// Exists while there are watches.
     notifier: Mutex<Weak<ChangeNotifier>>,
 }
 
 /// Connects, checks each master, and claims the tags for its present run.
 pub(super) async fn open(url: &StoreUrl) -> Result<Redis, OpenError> {
-    let nodes = read_url(url)?;
+    let nodes = Arc::new(read_url(url)?);
     let shown = url.to_string();
     let failed = |failure| open_error(&shown, failure);
     let unfit = |why: String| OpenError::Unfit { url: shown.clone(), why };
@@ -110,12 +116,19 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Redis, OpenError> {
         value_bytes_max: VALUE_BYTES_MAX,
         warnings: Vec::new(),
     };
-    let floors = [const { AtomicU64::new(0) }; TAGS];
-    let mut inner = RedisInner { nodes, capabilities, floors, notifier: Mutex::default() };
+    let mut inner = RedisInner {
+        nodes,
+        capabilities,
+        losses: Mutex::new(Losses::new()),
+        accepts_lost_writes: options::accepts_lost_writes(url)?,
+        may_have_been_emptied: false,
+        notifier: Mutex::default(),
+    };
     inner.check_servers().await.map_err(|failure| match failure {
         SetupFailure::Unfit(why) => unfit(why),
         SetupFailure::Failed(failure) => failed(failure),
     })?;
+    sentinels::follow(&inner.nodes);
     Ok(Redis(Arc::new(inner)))
 }
 
@@ -228,9 +241,10 @@ impl RedisInner {
                 let (survives, warnings) = facts.guarantees(&self.nodes.topology);
                 let promises = &mut self.capabilities;
                 promises.survives = promises.survives.min(survives);
-                let new = warnings.into_iter().filter(|new| !promises.warnings.contains(new));
-                let new: Vec<String> = new.collect();
-                promises.warnings.extend(new);
+                let is_new =
+                    |new: &String| self.accepts_lost_writes && !promises.warnings.contains(new);
+                promises.warnings.extend(Vec::from_iter(warnings.into_iter().filter(is_new)));
+                self.may_have_been_emptied |= facts.may_have_been_emptied();
                 self.check_publish(&connection).await?;
                 self.check_permissions(tag).await?;
             }
@@ -267,7 +281,7 @@ impl RedisInner {
         let keys = ["k:", "ch", "idx"].map(|name| tag.key(name)).into();
         let arguments = vec![text(topics::changes_channel(self.nodes.login.database))];
         let call = ScriptCall { script: &scripts::CHECK_PERMISSIONS, tag, keys, arguments };
-        let reply = connection.send(&call.command(&connection.run), deadline).await?;
+        let reply = connection.send(&call.command(&connection.run, 0), deadline).await?;
         let Value::Array(reply) = reply else { return Ok(()) };
         let Some(Value::Array(missing)) = reply.get(1) else { return Ok(()) };
         let missing: Vec<&str> = missing.iter().filter_map(text_of).collect();
@@ -311,7 +325,7 @@ impl RedisInner {
             }
             match self.attempt(call, deadline).await {
                 Ok(Some(reply)) => return Ok(reply),
-                // The server is not the one that wrote last. It claims the tag, and the script is repeated.
+                // This client learns of the loss, marks it if it is the first, and repeats the script.
                 Ok(None) => match self.adopt(call.tag, deadline).await {
                     Ok(()) => {
                         last = CommandError::NotExecuted(
@@ -332,14 +346,15 @@ impl RedisInner {
         Err(last)
     }
 
-    /// The reply of the script; `None`: the server is not the one that wrote last.
+    /// The reply of the script; `None`: the tag may have lost writes.
     async fn attempt(
         &self,
         call: &ScriptCall,
         deadline: Instant,
     ) -> Result<Option<Vec<Value>>, CommandError> {
         let connection = self.nodes.connection(call.tag, deadline).await?;
-        let reply = connection.send(&call.command(&connection.run), deadline).await;
+        let command = call.command(&connection.run, self.floor(call.tag));
+        let reply = connection.send(&command, deadline).await;
         match reply {
             Err(CommandError::WrongNode(_) | CommandError::ScriptMissing) => {
                 connection.discard();
@@ -357,20 +372,21 @@ impl RedisInner {
 
     /// Claims the tag for this server, with a counter above all revisions that were ever returned.
     async fn adopt(&self, tag: HashTag, deadline: Instant) -> Result<(), CommandError> {
-        let arguments = vec![text(scripts::FORMAT)];
+        let arguments = vec![text(scripts::FORMAT), text(self.may_have_been_emptied.to_string())];
         let call = ScriptCall { script: &scripts::ADOPT, tag, keys: Vec::new(), arguments };
         let Some(reply) = self.attempt(&call, deadline).await? else { return Ok(()) };
         match (reply.first().and_then(text_of), reply.get(1).and_then(text_of)) {
             (Some("OK"), _) => {
-                self.note_floor(tag, reply.get(1).and_then(number).unwrap_or(0));
+                let [floor, mark] = [1, 2].map(|at| reply.get(at).and_then(number).unwrap_or(0));
+                self.losses.lock().note(tag, floor, mark);
                 Ok(())
             }
             (_, format) => Err(CommandError::Refused(format_mismatch(format.unwrap_or_default()))),
         }
     }
 
-    fn note_floor(&self, tag: HashTag, floor: u64) {
-        self.floors[tag.index()].fetch_max(floor, Ordering::Relaxed);
+    fn floor(&self, tag: HashTag) -> u64 {
+        self.losses.lock().floor(tag)
     }
 
     async fn read(&self, key: &Key) -> Result<Found, CommandError> {
@@ -414,10 +430,7 @@ impl RedisInner {
         match (reply.first().and_then(text_of), reply.get(1).and_then(number)) {
             (Some("AT"), Some(order)) => Ok(Written::At(Revision::new(order))),
             (Some("CONFLICT"), _) => Ok(Written::Conflict),
-            (Some("FLOOR"), Some(floor)) => {
-                self.note_floor(tag, floor);
-                Ok(Written::Conflict)
-            }
+
             _ => Err(StoreError::Unknown(UNEXPECTED_RESULT.into())),
         }
     }
@@ -456,7 +469,15 @@ impl Store for Redis {
     }
 
     fn failover_floor(&self, key: &Key) -> u64 {
-        self.0.floors[HashTag::of(key.as_str()).index()].load(Ordering::Relaxed)
+        self.0.floor(HashTag::of(key.as_str()))
+    }
+
+    fn last_loss(&self) -> Option<u64> {
+        (!self.0.accepts_lost_writes).then(|| self.0.losses.lock().last())
+    }
+
+    async fn find_last_loss(&self) -> Result<(), StoreError> {
+        self.0.positions().await.map(drop).map_err(CommandError::into_read_error)
     }
 
     async fn write_above(

@@ -48,6 +48,3 @@ pub(super) use tables::{
     BATCH_KEYS_MAX, CHANGES_AGE_MAX, ChangeRange, Changes, KeyRead, Range, Row, Shared, Tables,
     Write, number,
 };
-
-/// A failover raises the counters by this much at least.
-pub(super) const COUNTER_JUMP_MIN: i64 = 1 << 24;

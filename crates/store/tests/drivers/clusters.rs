@@ -29,6 +29,7 @@ async fn vet_nats(opening: fn(StoreUrl) -> Opened) -> Report {
     let servers = Nats::start_cluster(3).unwrap();
     let url = format!("nats://127.0.0.1:{}?replicas=1", servers[0].port);
     drop(open_when_ready(&url).await);
+    let url = tenure_test_databases::accepting_lost_writes(&url);
     let subject = Subject::opened_by(url.parse().unwrap(), Arc::new(opening));
     let options = Options {
         faults: vec![Fault::Cut],

@@ -56,7 +56,7 @@ pub(crate) async fn fixture() -> Fixture {
 
 #[tokio::test]
 async fn acknowledged_writes_and_watches_survive_a_crash() {
-    sql::check_crash(&start()).await;
+    sql::check_crash(&start(), false).await;
 }
 
 #[tokio::test]

@@ -13,11 +13,12 @@ use tenure_store::{
     Event, Expected, OpenError, Page, Prefix, Store, StoreError, Survives, Topic, WatchError,
     Written,
 };
+use tenure_test_databases::accepting_lost_writes;
 use tenure_test_databases::nats::{Nats, User};
 
 use crate::operations::{
-    all, certificate, create, current_cursor, eventually, in_time, key, open, open_error,
-    revision_of, text, try_open, value, values_until, write_until_stored,
+    self, all, certificate, create, current_cursor, eventually, in_time, key, revision_of, text,
+    try_open, value, values_until, write_until_stored,
 };
 use crate::watches::assert_dropped_watches_end;
 
@@ -43,9 +44,18 @@ async fn replicas(server: &Nats) -> usize {
     if client.is_server_compatible(2, 9, 21) { 3 } else { 1 }
 }
 
+/// Debian's nats-server is too old to sync each write.
+async fn open(url: &str) -> Arc<dyn Store> {
+    operations::open(&accepting_lost_writes(url)).await
+}
+
+async fn open_error(url: &str) -> OpenError {
+    operations::open_error(&accepting_lost_writes(url)).await
+}
+
 /// Opens the store as soon as the servers have found each other.
 pub(crate) async fn open_when_ready(url: &str) -> Arc<dyn Store> {
-    eventually(async || match try_open(url).await {
+    eventually(async || match try_open(&accepting_lost_writes(url)).await {
         // Waits for all servers.
         Err(OpenError::Unfit { why, .. }) if why.contains("room for a copy") => Err(why),
         Err(error @ OpenError::Unavailable { .. }) => Err(error.to_string()),
@@ -375,8 +385,13 @@ async fn a_server_without_jetstream_is_refused() {
 }
 
 #[tokio::test]
-async fn an_unsynced_server_causes_a_warning() {
+async fn an_unsynced_server_is_refused_unless_the_url_accepts_the_risk() {
     let server = Nats::start().unwrap();
+    let refused = operations::open_error(&url(&server)).await;
+    assert!(
+        matches!(&refused, OpenError::Unfit { why, .. } if why.contains("sync_interval")),
+        "{refused}"
+    );
     let capabilities = open(&url(&server)).await.capabilities();
     assert_eq!(capabilities.survives, Survives::Nothing);
     assert!(capabilities.is_efficiency_only());

@@ -73,8 +73,19 @@ async fn a_subscriber_that_replaces_the_last_one_misses_nothing() {
 }
 
 #[tokio::test]
-async fn acknowledged_writes_and_watches_survive_a_crash() {
-    sql::check_crash(&start()).await;
+async fn acknowledged_writes_survive_a_crash() {
+    sql::check_crash(&start(), true).await;
+}
+
+#[tokio::test]
+async fn a_clean_restart_is_no_loss() {
+    let server = start();
+    let store = open(&server, server.port, &server.new_database(), "").await;
+    create(&*store, "before").await;
+    server.stop().unwrap();
+    server.start_again().unwrap();
+    write_until_resolved(&*store, "after", Expected::Absent).await;
+    assert_eq!(store.last_loss(), Some(0));
 }
 
 #[tokio::test]
@@ -159,7 +170,7 @@ async fn a_server_that_does_not_sync_is_refused() {
 #[tokio::test]
 async fn synchronous_commit_is_enabled_for_each_write() {
     let server = Postgres::start(&["synchronous_commit=off"]).unwrap();
-    sql::check_crash(&server).await;
+    sql::check_crash(&server, true).await;
 }
 
 #[tokio::test]
@@ -219,7 +230,9 @@ async fn revisions_are_not_reused_after_an_asynchronous_failover() {
     primary.sql("postgres", "SELECT pg_reload_conf()").unwrap();
     let database = primary.new_database();
     let store = open_both(&primary, &replica, &database).await;
-    let warnings = store.capabilities().warnings;
+    assert_eq!(store.capabilities().warnings, [""; 0]);
+    let unprotected = open(&primary, primary.port, &database, "?lost_writes=accept").await;
+    let warnings = unprotected.capabilities().warnings;
     assert!(warnings[0].contains("synchronous_standby_names"), "{warnings:?}");
 
     let known = create(&*store, "k").await;
@@ -366,7 +379,7 @@ async fn errors_contain_the_message_of_the_database() {
 
 #[tokio::test]
 async fn a_floor_read_before_a_failover_conflicts() {
-    sql::check_outdated_floor(&*SERVER, "timeline").await;
+    sql::check_outdated_floor(&*SERVER, "start").await;
 }
 
 #[tokio::test]

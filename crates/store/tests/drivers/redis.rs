@@ -11,6 +11,7 @@ use tenure_store::{
     Event, Expected, Found, OpenError, Page, Prefix, StoreError, Survives, Topic, WatchError,
     Written,
 };
+use tenure_test_databases::accepting_lost_writes;
 use tenure_test_databases::redis::{Cluster, MASTER, Redis, SentinelGroup};
 
 use crate::operations::{
@@ -279,10 +280,15 @@ async fn settings_that_lose_locks_are_refused_or_cause_a_warning() {
     let of_others = Redis::start(&[("maxmemory-policy", "volatile-lru")]).unwrap();
     assert!(!open(&url_of(&of_others)).await.capabilities().is_efficiency_only());
     let pausing = Redis::start(&[("no-appendfsync-on-rewrite", "yes")]).unwrap();
-    let warnings = open(&url_of(&pausing)).await.capabilities().warnings;
+    let warnings = open(&accepting_lost_writes(&url_of(&pausing))).await.capabilities().warnings;
     assert!(warnings[0].contains("no-appendfsync-on-rewrite"), "{warnings:?}");
     let forgetful = Redis::start(&[("appendonly", "no")]).unwrap();
     let store = open(&url_of(&forgetful)).await;
+    assert!(!store.capabilities().is_efficiency_only());
+    assert!(store.last_loss() > Some(0), "it is empty, does not sync, and has just started");
+    assert_eq!(open(&url_of(&of_others)).await.last_loss(), Some(0));
+    let store = open(&accepting_lost_writes(&url_of(&forgetful))).await;
+    assert_eq!(store.last_loss(), None);
     assert!(store.capabilities().is_efficiency_only());
     let warnings = store.capabilities().warnings;
     assert!(warnings[0].contains("appendonly"), "{warnings:?}");
@@ -440,7 +446,7 @@ async fn a_subscriber_is_notified_of_a_disconnect() {
 async fn revisions_jump_after_a_sentinel_failover() {
     let watched = SentinelGroup::start().unwrap();
     let store = open(&sentinel_url(&watched)).await;
-    assert!(store.capabilities().is_efficiency_only());
+    assert_eq!(store.last_loss(), Some(0));
     let before = create(&*store, "k").await;
     let mut watch = watch(&*store).await;
     // Redis acknowledges before it replicates; without waiting, the write could be lost.
@@ -450,13 +456,47 @@ async fn revisions_jump_after_a_sentinel_failover() {
     let Written::At(after) = written else { panic!("missing, or another writer changed it") };
     assert!(after.order() >= before.order() + (1 << 10), "{after:?} after {before:?}");
     assert_eq!(next_change_of(&mut watch, "k").await, Err(WatchError::Resync));
+    assert!(store.last_loss() > Some(0));
+}
+
+#[tokio::test]
+async fn the_first_replica_is_no_loss_but_a_return_from_being_a_replica_is() {
+    let master = Redis::start(&[]).unwrap();
+    let store = open(&url_of(&master)).await;
+    create(&*store, "k").await;
+    let _replica = Redis::start(&[("replicaof", &format!("127.0.0.1 {}", master.port))]).unwrap();
+    master.await_replica().unwrap();
+    read(&*store, "k").await;
+    assert_eq!(store.last_loss(), Some(0));
+    master
+        .ask(&["REPLICAOF", "127.0.0.1", &tenure_test_databases::free_port().to_string()])
+        .unwrap();
+    master.ask(&["REPLICAOF", "NO", "ONE"]).unwrap();
+    read(&*store, "k").await;
+    assert!(store.last_loss() > Some(0));
+}
+
+#[tokio::test]
+async fn a_master_is_left_when_the_sentinels_name_another() {
+    let watched = SentinelGroup::start().unwrap();
+    let store = open(&sentinel_url(&watched)).await;
+    create(&*store, "k").await;
+    // The sentinels cannot turn the old master into a replica, so it accepts writes for ever.
+    watched.servers[0].ask(&["ACL", "SETUSER", "default", "-replicaof", "-slaveof"]).unwrap();
+    watched.sentinels[0]
+        .ask(&["SENTINEL", "FAILOVER", tenure_test_databases::redis::MASTER])
+        .unwrap();
+    crate::operations::eventually(async || {
+        read(&*store, "k").await;
+        store.last_loss().filter(|loss| *loss > 0).ok_or("no loss was noticed".to_owned())
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_cluster_survives_the_loss_of_a_master() {
     let cluster = Cluster::start().unwrap();
     let store = open(&cluster_url(&cluster)).await;
-    assert!(store.capabilities().is_efficiency_only());
     let names: Vec<String> = (0..60).map(|number| format!("k{number}")).collect();
     let mut revisions = Vec::new();
     for name in &names {

@@ -54,7 +54,8 @@ pub(crate) async fn new_database_with_tables<D: Database>(server: &D) -> String 
     database
 }
 
-pub(crate) async fn check_crash<D: Database>(server: &D) {
+/// `is_loss`: the driver cannot tell the crash from a failover.
+pub(crate) async fn check_crash<D: Database>(server: &D, is_loss: bool) {
     let database = new_database_with_tables(server).await;
     let store = open(server, server.port(), &database, SHORT_TIMEOUT).await;
     let mut watch = store.watch(all(), current_cursor(&*store).await);
@@ -74,6 +75,13 @@ pub(crate) async fn check_crash<D: Database>(server: &D) {
     write_until_resolved(&*store, "after", Expected::Absent).await;
     assert_eq!(text(&*store, "kept").await, "first");
     assert!(matches!(read(&*store, "second").await, Found::Absent { .. }));
+    assert_eq!(store.last_loss() > Some(0), is_loss);
+    if is_loss {
+        return assert_eq!(
+            in_time(watch.next()).await,
+            Some(Err(tenure_store::WatchError::Resync))
+        );
+    }
     in_time(async { while in_time(watch.next()).await.unwrap().unwrap().key != key("after") {} })
         .await;
 }
@@ -311,10 +319,8 @@ pub(crate) async fn check_outdated_floor<D: Database>(server: &D, other: &str) {
     let store = open(server, server.port(), &database, "").await;
     create(&*store, "k").await;
     let Found::Absent { floor } = read(&*store, "new").await else { panic!("the key is new") };
-    server.run(
-        &database,
-        &format!("UPDATE {} SET value = 'another one' WHERE name = '{other}'", D::META),
-    );
+    server
+        .run(&database, &format!("UPDATE {} SET value = '0 0 0' WHERE name = '{other}'", D::META));
     let next = open(server, server.port(), &database, "").await;
     let late = next.write_above(&key("new"), "v".into(), Expected::Absent, floor).await;
     assert_eq!(late, Ok(Written::Conflict));

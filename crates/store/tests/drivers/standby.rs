@@ -60,11 +60,13 @@ async fn connection_that_falls_silent_inside_the_barrier_blocks_no_other() {
 }
 
 #[tokio::test]
-async fn semi_synchronous_mariadb_acknowledges_without_a_replica_and_is_efficiency_only() {
+async fn semi_synchronous_mariadb_acknowledges_without_a_replica_and_needs_the_pause() {
     let semi_sync = ["--rpl-semi-sync-master-enabled", "--rpl-semi-sync-master-timeout=1"];
     let server = MariaDb::start(&[["--log-bin", "--sync-binlog=1"], semi_sync].concat()).unwrap();
     let (login, database) = (server.login(), server.fresh_database().unwrap());
-    let store = open(&format!("mysql://{login}@127.0.0.1:{}/{database}", server.port)).await;
+    let store =
+        open(&format!("mysql://{login}@127.0.0.1:{}/{database}?lost_writes=accept", server.port))
+            .await;
     create(&*store, "a").await;
     assert!(store.capabilities().warnings[0].contains("semi-synchronous"));
 }

@@ -179,6 +179,9 @@ struct Acquisition {
 
 impl Acquisition {
     async fn run(mut self) -> Result<Granted, Failure> {
+        if self.client.connection().await_end_of_pause().await {
+            self.began = self.client.now();
+        }
         let (mut new_ids, mut backoff) = (0, Backoff::default());
         loop {
             let failure = match self.request().await {

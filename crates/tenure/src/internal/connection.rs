@@ -64,6 +64,17 @@ impl Connection {
         if let Connection::Embedded(embedded) = self { Some(embedded) } else { None }
     }
 
+    /// Waits until a database in this process grants again after a loss of writes. The program may be the only one that could
+    /// end that pause. Returns whether there was one.
+    pub(crate) async fn await_end_of_pause(&self) -> bool {
+        #[cfg(feature = "database")]
+        if let Some(database) = self.embedded().and_then(|it| it.paused_database()) {
+            database.await_end_of_pause().await;
+            return true;
+        }
+        false
+    }
+
     /// The wanted changes after a cursor. When the stream ends, continue from the last cursor.
     pub(crate) async fn changes(
         &self,

@@ -58,6 +58,7 @@ type Started = Result<(Granted, RunSession), Failure>;
 
 impl Start {
     pub(crate) async fn run(mut self) -> Started {
+        self.client.connection().await_end_of_pause().await;
         let (mut backoff, mut watch) = (Backoff::default(), OverdueWatch::default());
         loop {
             let started = self.start_job().await;

@@ -135,5 +135,5 @@ fn cluster_url(cluster: &Cluster) -> String {
 }
 
 fn nats_url(nats: &Nats) -> String {
-    format!("nats://127.0.0.1:{}?timeout=2", nats.port)
+    format!("nats://127.0.0.1:{}?timeout=2&lost_writes=accept", nats.port)
 }

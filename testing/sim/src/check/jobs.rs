@@ -22,7 +22,7 @@ const PERIOD_ERROR_MAX: u64 = PERIOD / 100 + 2_000;
 /// The runs that a job lists.
 const RUNS_LISTED: usize = 16;
 /// The name of these checks in a violation.
-const JOBS: &str = "jobs";
+pub(super) const JOBS: &str = "jobs";
 
 /// What a client has asked for.
 #[derive(Clone, Copy, Debug)]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use super::violation::{Finding, violated};
 
 /// The name of this check in a violation. It is not one of the numbered guarantees, which hold under all faults.
-const LIVENESS: &str = "liveness";
+pub(super) const LIVENESS: &str = "liveness";
 /// How long a lock may be held without being used, in microseconds: before its client learns of the grant, and after the
 /// client has given it back. Also how long an acquire without a wait may take. Both count from the end of a passing fault.
 const IDLE_MAX: u64 = 7_000_000;

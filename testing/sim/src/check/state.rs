@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tenure_core::{Action, Owner, SessionEnd, SessionId, Token};
 
-use super::agreement::Agreement;
+use super::agreement::{AGREEMENT, Agreement};
 use super::belief::Beliefs;
 use super::deadlock::Deadlocks;
 use super::fairness;
-use super::jobs::Jobs;
-use super::liveness::Liveness;
+use super::jobs::{JOBS, Jobs};
+use super::liveness::{LIVENESS, Liveness};
 use super::pages::Pages;
 use super::promise::Promises;
 use super::redis_keys::RedisKeys;
@@ -49,12 +49,25 @@ pub(super) struct CheckerState {
     /// Whether a request for several locks gets all of them in one write.
     pub(super) all_at_once: bool,
     pub(super) loses_writes: bool,
+    /// Whether the servers restore lost writes.
+    pub(super) restores: bool,
+    /// Only then: the token with which each owner has last held each lock.
+    last_tokens: BTreeMap<(String, Owner), Token>,
     pub(super) violation: Option<Violation>,
 }
 
 impl CheckerState {
+    /// Whether a guarantee holds in this run.
+    pub(super) fn is_promised(&self, guarantee: &str) -> bool {
+        !self.loses_writes
+            || ["G2", AGREEMENT, "bug"].contains(&guarantee)
+            || (self.restores && ["G1", "G5", LIVENESS, JOBS].contains(&guarantee))
+    }
+
     pub(super) fn lock_written(&mut self, name: &str, mut record: LockRecord, now: u64) -> Finding {
         if self.loses_writes {
+            self.excuse_replaced_grants(name, &record);
+            self.jobs.iter_mut().for_each(|jobs| jobs.committed(name, &record, now));
             return self.tokens.granted(name, &record);
         }
         self.agreement.store(name, record.clone());
@@ -84,6 +97,20 @@ impl CheckerState {
         }
         self.locks.insert(name.to_owned(), record);
         seen
+    }
+
+    /// The excuses of [`Self::ended`], without the record before.
+    fn excuse_replaced_grants(&mut self, name: &str, record: &LockRecord) {
+        for change in record.changes.iter().filter(|_| self.restores) {
+            let Some((owner, token)) = change.owner.clone().zip(change.token) else { continue };
+            let before = self.last_tokens.insert((name.to_owned(), owner), token);
+            let replaced = match change.action {
+                Action::Converted => before.filter(|before| *before != token),
+                Action::Granted | Action::Recalled => None,
+                action => (change.is_forced || action == Action::HandedOver).then_some(token),
+            };
+            replaced.into_iter().for_each(|token| self.beliefs.excuse(name, token.get()));
+        }
     }
 
     /// [`Requests`] knows a request by its owner. The starts of one job share theirs, and a Redis client names none.

@@ -32,6 +32,14 @@ pub const LOCK_BUGS: [InjectedBug; 13] = [
     InjectedBug::SharesFromArrival,
 ];
 
+/// Every bug that can be injected into the recovery from lost writes.
+pub const RECOVERY_BUGS: [InjectedBug; 4] = [
+    InjectedBug::RestoresNothing,
+    InjectedBug::EndsThePauseAlone,
+    InjectedBug::GrantsDuringThePause,
+    InjectedBug::TrustsAbsence,
+];
+
 /// Every bug that can be injected into tables.
 pub const TABLE_BUGS: [InjectedBug; 14] = [
     InjectedBug::SwapsWithoutComparing,
@@ -123,6 +131,7 @@ impl EngineFactory for Databases {
             inline_tickets_max,
             // So that checks meet writes that are under way.
             page_check_interval: std::time::Duration::from_secs(1),
+            is_short_lived: false,
             injected_bug: self.injected_bug,
         };
         async move {

@@ -44,6 +44,9 @@ pub struct Plan {
     pub stale_reads: bool,
     /// Whether the database loses its last writes in failovers, or single records. Then only G2 and G14 are checked.
     pub lost_writes: bool,
+    /// Whether the database loses its last writes in failovers, and reports that. Then no lock may have two holders. With
+    /// [`FaultLevel::OneFault`], all servers stay up, no holder may stop, and no job may run twice.
+    pub restores: bool,
     /// Whether the database shows commits before they are durable, and crashes while its disk hangs.
     pub unsynced_commits: bool,
     /// Whether many clients share few connections to a slow database, so that their requests form batches.
@@ -80,6 +83,7 @@ impl Default for Plan {
             clocks_apart: 5_000,
             stale_reads: false,
             lost_writes: false,
+            restores: false,
             unsynced_commits: false,
             crowded: false,
             lost_disks: false,
@@ -163,6 +167,7 @@ impl Plan {
             (self.faults == FaultLevel::OneFault, "--one-fault"),
             (self.stale_reads, "--stale"),
             (self.lost_writes, "--lost-writes"),
+            (self.restores, "--restores"),
             (self.unsynced_commits, "--unsynced"),
             (self.crowded, "--crowded"),
             (self.lost_disks, "--lost-disks"),
@@ -195,7 +200,7 @@ impl Plan {
         // Not in a cluster: its nodes exchange so many messages meanwhile that the run would take too long, and they
         // store nothing idle for a limited time.
         let can_rest =
-            self.nodes.is_none() && !is_live && !self.lost_writes && !self.has_upgrades();
+            self.nodes.is_none() && !is_live && !self.loses_writes() && !self.has_upgrades();
         let long_rest = (can_rest && !self.crowded && rng.chance(80)).then(|| seconds(3 * 3600));
         let can_black_out = has_faults && self.nodes.is_some();
         let blackout = (can_black_out && rng.chance(30)).then(|| rng.span(seconds(5), seconds(40)));
@@ -229,9 +234,9 @@ impl Plan {
             },
             balancer: is_balanced.then(|| rng.span(Duration::from_millis(500), seconds(2))),
             silences: if has_tables { None } else { every(rng, [0, 0, 30]) },
-            lost_writes: self.lost_writes.then_some(seconds(if has_faults { 10 } else { 25 })),
+            lost_writes: self.time_between_losses(),
             database_crashes: (self.unsynced_commits && has_faults).then_some(seconds(10)),
-            deletes_records: !has_faults,
+            deletes_records: !has_faults && !self.restores,
             crashes: every(rng, [0, 15, 40]),
             client_crashes: every(rng, [0, 0, 20]),
             outages: every(rng, if self.nodes.is_some() { [0, 8, 25] } else { [0, 0, 40] }),
@@ -243,6 +248,21 @@ impl Plan {
             clocks_apart: self.clocks_apart,
             dates_apart: self.draw_dates_apart(rng),
         }
+    }
+
+    pub(super) fn loses_writes(&self) -> bool {
+        self.lost_writes || self.restores
+    }
+
+    /// The runs with one fault at a time have their own schedule. With restores, most pauses must have time to end.
+    fn time_between_losses(&self) -> Option<Duration> {
+        let seconds = match self.faults {
+            FaultLevel::OneFault => return None,
+            _ if self.restores => 45,
+            FaultLevel::All => 10,
+            FaultLevel::None | FaultLevel::Minority => 25,
+        };
+        self.loses_writes().then(|| Duration::from_secs(seconds))
     }
 
     /// Whether an operator may upgrade the servers under this workload. Its clients take no long rest.
@@ -280,6 +300,9 @@ impl Plan {
             faults.sync = rng.span(Duration::from_millis(1), Duration::from_millis(30));
             faults.driver_bug = self.driver_bug;
         }
+        if self.restores {
+            (faults.reports_losses, faults.driver_bug) = (true, self.driver_bug);
+        }
         if self.crowded {
             faults.slow = Duration::from_millis(30);
             (faults.calls_max, faults.batch_keys_max) = *rng.pick(&[(1, 128), (2, 128), (2, 3)]);
@@ -308,6 +331,7 @@ impl Plan {
             (None, FaultLevel::Minority) => vec![Scope::All; 3],
             // A simulated program has no event stream, whose watch tells a real one that its records have gone back.
             (None, FaultLevel::None) if self.lost_writes => vec![Scope::All; servers],
+            (None, FaultLevel::OneFault) if self.restores => vec![Scope::All; servers],
             (None, _) => [vec![Scope::All; servers], vec![Scope::Own; programs]].concat(),
         }
     }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use super::{Commit, SimStore};
 
 /// Every bug that can be injected into the driver.
-pub const DRIVER_BUGS: [DriverBug; 2] = [DriverBug::ReadsUnsynced, DriverBug::WatchesUnsynced];
+pub const DRIVER_BUGS: [DriverBug; 3] =
+    [DriverBug::ReadsUnsynced, DriverBug::WatchesUnsynced, DriverBug::HidesLosses];
 
 /// A bug of the simulated driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,6 +17,8 @@ pub enum DriverBug {
     ReadsUnsynced,
     /// A watch reports such a commit, so that a server knows a revision that names another write after a crash.
     WatchesUnsynced,
+    /// A failover is not reported as a loss of writes.
+    HidesLosses,
 }
 
 /// What is not yet on the disk of the database.

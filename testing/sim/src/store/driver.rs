@@ -20,11 +20,19 @@ pub(super) struct Driver {
     has_pool: bool,
     /// The idle connections of a pool, or the shared one.
     connections: Mutex<Vec<Arc<Wire>>>,
+    /// The failover floor when a call last reached the database.
+    pub(super) noticed_floor: Mutex<u64>,
 }
 
 impl Driver {
     pub(super) fn new(world: World, link: Arc<Wires>, has_pool: bool) -> Self {
-        Driver { world, link, has_pool, connections: Mutex::default() }
+        Driver {
+            world,
+            link,
+            has_pool,
+            connections: Mutex::default(),
+            noticed_floor: Mutex::default(),
+        }
     }
 
     /// Runs a call on a connection. `None`: that was closed, or was silent until the time limit.

@@ -38,6 +38,8 @@ pub struct Faults {
     pub sync: Duration,
     /// The bug that is injected into the driver.
     pub driver_bug: Option<DriverBug>,
+    /// Whether the driver reports a failover as a loss of writes, so that the servers restore them.
+    pub reports_losses: bool,
 }
 
 impl Faults {
@@ -59,6 +61,7 @@ impl Faults {
             out_until: 0,
             sync: Duration::ZERO,
             driver_bug: None,
+            reports_losses: false,
         }
     }
 
@@ -83,13 +86,30 @@ impl Faults {
             out_until: 0,
             sync: Duration::ZERO,
             driver_bug: None,
+            reports_losses: false,
         }
     }
 
     /// The same database without faults. Its properties do not change.
     pub fn ended(&self) -> Self {
-        let Faults { stale_by, counts_per_key, calls_max, batch_keys_max, sync, .. } = *self;
-        Faults { stale_by, counts_per_key, calls_max, batch_keys_max, sync, ..Faults::none() }
+        let Faults {
+            stale_by,
+            counts_per_key,
+            calls_max,
+            batch_keys_max,
+            sync,
+            reports_losses,
+            ..
+        } = *self;
+        Faults {
+            stale_by,
+            counts_per_key,
+            calls_max,
+            batch_keys_max,
+            sync,
+            reports_losses,
+            ..Faults::none()
+        }
     }
 
     fn delay(&self, rng: &mut Rng) -> Duration {

@@ -55,9 +55,16 @@ impl Table {
     }
 
     /// Loses the writes after a true time, lets revisions jump and refuses all earlier cursors, as the drivers do.
-    pub(super) fn fail_over(&mut self, replicated_until: u64, at: u64) {
+    pub(super) fn fail_over(
+        &mut self,
+        replicated_until: u64,
+        at: u64,
+        is_hit: impl Fn(&Key) -> bool,
+    ) {
         const JUMP: u64 = 1 << 24;
-        self.keys.values_mut().for_each(|past| past.retain(|entry| entry.at <= replicated_until));
+        for (_, past) in self.keys.iter_mut().filter(|(key, _)| is_hit(key)) {
+            past.retain(|entry| entry.at <= replicated_until);
+        }
         // A watch that has seen all changes must fall behind, too.
         self.write(&Key::new("failover").expect("is a key"), None, Expected::Absent, at);
         self.last += JUMP;

@@ -7,6 +7,7 @@ mod liveness;
 mod nested_locks;
 mod redis_keys;
 mod resources;
+mod restores;
 mod runs;
 mod seeds;
 mod tables;

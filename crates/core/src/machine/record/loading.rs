@@ -22,6 +22,8 @@ pub(crate) struct LoadedRecord {
     changed: BTreeSet<TicketId>,
     /// See [`Machine::set_undelivered`].
     pub(in crate::machine) undelivered: BTreeSet<TicketId>,
+    /// See [`Machine::pause_grants`].
+    pub(in crate::machine) is_paused: bool,
     /// See [`Machine::find_outer_locks`].
     pub(in crate::machine) outer_locks: BTreeMap<TicketId, LockName>,
 }

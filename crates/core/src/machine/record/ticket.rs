@@ -25,7 +25,7 @@ pub struct RecordTicket {
 }
 
 /// Encoded by position.
-#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct TicketFields {
     /// Without its grace period.
     pub(super) ticket: Ticket,
@@ -141,6 +141,13 @@ impl RecordTicket {
             }
             _ => Self::new(id, grace_until, fields),
         })
+    }
+
+    /// A changed copy.
+    pub(super) fn changed(&self, change: impl FnOnce(&mut Ticket)) -> Self {
+        let mut fields = self.fields().clone();
+        change(&mut fields.ticket);
+        Self::new(self.id, self.grace_until, fields)
     }
 
     pub(super) fn fields(&self) -> &TicketFields {

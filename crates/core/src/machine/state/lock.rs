@@ -202,6 +202,11 @@ impl Lock {
         Some(self.latest).filter(|token| *token != Token::default())
     }
 
+    /// For a lock without holders.
+    pub(crate) fn set_latest(&mut self, token: Token) {
+        self.latest = token;
+    }
+
     pub(crate) fn opens_at(&self) -> Time {
         self.cold.as_ref().map_or(Time::ZERO, |cold| cold.opens_at)
     }

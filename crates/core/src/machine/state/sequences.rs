@@ -28,7 +28,7 @@ impl Sequences {
     }
 
     /// Whether the number counts as used.
-    pub(crate) fn contains(&self, number: u64) -> bool {
+    pub fn contains(&self, number: u64) -> bool {
         self.0.range(..=number).next_back().is_some_and(|(_, last)| number <= *last)
     }
 

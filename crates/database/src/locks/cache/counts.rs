@@ -55,6 +55,11 @@ impl RecordCounts {
         self.grants > 0
     }
 
+    /// Standbys count, too.
+    pub(crate) fn has_waiters(&self) -> bool {
+        self.waiters > 0
+    }
+
     /// 0 if all are standbys.
     pub(crate) fn waiters(&self) -> usize {
         self.waiting_since.map_or(0, |_| self.counted_waiters as usize)

@@ -18,6 +18,7 @@ use crate::answers::refused;
 use crate::checkpoint::Countdown;
 use crate::context::Context;
 use crate::locks::cache::observed_deadlines::ObservedDeadlines;
+use crate::locks::cache::remembered::Remembered;
 use crate::locks::cache::snapshot::{RecordSnapshot, RecordSummary};
 use crate::locks::several::step::MultiLockStep;
 use crate::locks::worker::decide::{Listener, ListenerResults, is_sessionless};
@@ -126,6 +127,8 @@ pub(crate) struct EntryState {
     /// Only for databases with stale reads: the state that our last successful write replaced, and so proved to be
     /// current then. `snapshot` proves nothing, because it can come from a stale read.
     pub(crate) confirmed: Option<RecordSnapshot>,
+    /// States that the record may lack. The worker writes them back.
+    pub(crate) remembered: Vec<Remembered>,
     pub(crate) summary: RecordSummary,
     pub(crate) deadlines: ObservedDeadlines,
     pub(crate) pending: PendingQueue<PendingCommand>,
@@ -419,5 +422,6 @@ impl EntryState {
             && self.pending.is_empty()
             && self.disconnects.is_empty()
             && self.waiters.is_empty()
+            && self.remembered.is_empty()
     }
 }

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use tenure_core::{
-    LeaseKey, LockKind, LockName, LockView, Machine, Occupancy, Page, Permits, Revision, Token,
+    LeaseKey, LockKind, LockName, LockView, Machine, Occupancy, Page, Permits, RecordProgress,
+    Revision,
 };
 
+use crate::locks::cache::remembered::Remembered;
 use crate::locks::cache::snapshot::{RecordSnapshot, RecordSummary};
 
 #[derive(Debug)]
@@ -17,6 +19,7 @@ pub(crate) struct IdleLock {
     /// False for a semaphore that keeps its size.
     is_available: bool,
     leases: Box<[LeaseKey]>,
+    progress: RecordProgress,
     /// `None`: the record has no lock, for example only a cancelled request.
     listed: Option<ListedFields>,
 }
@@ -26,7 +29,6 @@ pub(crate) struct IdleLock {
 struct ListedFields {
     kind: LockKind,
     permits: Permits,
-    latest_token: Option<Token>,
     revision: Revision,
     longest_hold: Option<Duration>,
 }
@@ -41,12 +43,16 @@ impl IdleLock {
         let machine = snapshot.open();
         let is_available = machine.occupancy(name) == Occupancy::Available;
         let view = machine.locks(&Page::by_name("", "", 1)).pop();
-        let listed =
-            view.map(|LockView { kind, permits, latest_token, revision, longest_hold, .. }| {
-                ListedFields { kind, permits, latest_token, revision, longest_hold }
-            });
+        let listed = view.map(|LockView { kind, permits, revision, longest_hold, .. }| {
+            ListedFields { kind, permits, revision, longest_hold }
+        });
         let leases = summary.ended_leases.clone();
-        IdleLock { order: snapshot.order(), resync, is_available, leases, listed }
+        let progress = summary.state.progress();
+        IdleLock { order: snapshot.order(), resync, is_available, leases, progress, listed }
+    }
+
+    pub(crate) fn remembered(&self) -> Remembered {
+        Remembered::Idle { order: self.order, progress: self.progress }
     }
 
     /// What it adds to the index.
@@ -66,7 +72,8 @@ impl IdleLock {
     }
 
     pub(crate) fn view(&self, name: &LockName) -> Option<LockView> {
-        let ListedFields { kind, permits, latest_token, revision, longest_hold } = self.listed?;
+        let ListedFields { kind, permits, revision, longest_hold } = self.listed?;
+        let latest_token = Some(self.progress.token).filter(|token| token.get() > 0);
         let unknown = Machine::default().lock(name);
         Some(LockView { kind, permits, latest_token, revision, longest_hold, ..unknown })
     }

@@ -61,6 +61,15 @@ impl Locks {
             }
             // A page is deleted after the write that drops it, so the next read of the record should not refer to it.
             if absent == absent_before {
+                // The worker writes that state over this one.
+                if self.remembers_lost_state_after(name, snapshot.order()) {
+                    return Ok(snapshot);
+                }
+                if !self.context.is_restored_since(read_at) {
+                    let why =
+                        format!("lock `{name}` lacks pages, which another server may restore");
+                    return Err(StoreError::Unavailable(why).into());
+                }
                 Box::pin(self.drop_lost_pages(flows, name, snapshot, &absent)).await?;
             }
             absent_before = absent;
@@ -146,7 +155,9 @@ impl Locks {
 
     /// Stores a state of a record if it is newer. For the worker, whose entry cannot be evicted.
     pub(crate) fn observe(&self, entry: &LockEntry, snapshot: RecordSnapshot) {
-        self.observe_in(&entry.name, &mut entry.state.lock(), snapshot);
+        let state = &mut *entry.state.lock();
+        self.observe_in(&entry.name, state, snapshot);
+        state.dirty |= !state.remembered.is_empty();
     }
 
     /// Stores a state that the worker has not read or written, and does what follows from it.
@@ -158,7 +169,9 @@ impl Locks {
         let sessions = self.new_sessions(name, &snapshot);
         let is_empty = snapshot.content.state.tickets().is_empty();
         let (entry, wakes) = self.update(name, |state| {
-            self.observe_in(name, state, snapshot) && !state.waiters.is_empty()
+            let is_newer = self.observe_in(name, state, snapshot);
+            (is_newer && (!state.waiters.is_empty() || self.is_left_paused(state)))
+                || !state.remembered.is_empty()
         });
         self.sessions.check_later(&sessions);
         if is_empty {
@@ -171,6 +184,15 @@ impl Locks {
         }
         self.finish_use(name);
         entry
+    }
+
+    /// Whether a queue may stand still because its last writer did not know yet that the pause was over.
+    fn is_left_paused(&self, state: &EntryState) -> bool {
+        let counts = state.summary.counts;
+        counts.has_waiters()
+            && !counts.is_held()
+            && self.context.last_loss() > 0
+            && !self.context.is_paused()
     }
 
     /// The sessions of tickets that are not known yet. They may have ended before.
@@ -192,6 +214,7 @@ impl Locks {
         }
         let is_stored = snapshot.record.is_some();
         let was_stored = state.last_snapshot().map(|last| last.record.is_some());
+        self.remember_if_lost(name, state, &snapshot);
         let Some(before) = state.observe(snapshot) else { return false };
         state.resync = self.resync.load(Relaxed);
         let mut index = self.index.lock();

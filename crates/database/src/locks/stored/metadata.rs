@@ -206,6 +206,28 @@ impl RecordMetadata {
         self.numbers.drain(..too_many);
     }
 
+    /// Whether a request in a session has arrived at this record.
+    pub(crate) fn has_used_number_of(&self, ticket: &RecordTicket) -> bool {
+        let numbers = self.numbers.iter().find(|it| Some(it.session) == ticket.session());
+        numbers
+            .zip(ticket.request_number())
+            .is_some_and(|(it, number)| number > it.assumed_to && it.used.contains(number))
+    }
+
+    /// For `state`, which has tickets of both. This one wins where they differ.
+    pub(crate) fn merged(&self, other: &Self, state: &RecordState) -> Self {
+        let mut merged = other.clone();
+        merged.attempts.extend(&self.attempts);
+        merged.lease_locks.extend(self.lease_locks.clone());
+        merged.dates.0.extend(&self.dates.0);
+        let tokens = BTreeSet::from_iter(state.tickets().iter().filter_map(RecordTicket::token));
+        merged.dates.0.retain(|token, _| tokens.contains(token));
+        merged.numbers.retain(|it| self.numbers.iter().all(|own| own.session != it.session));
+        merged.numbers.extend(self.numbers.iter().cloned());
+        merged.prune(state);
+        merged
+    }
+
     /// Removes data of ended tickets and leases.
     pub(crate) fn prune(&mut self, state: &RecordState) {
         if self.lease_locks.is_empty() {

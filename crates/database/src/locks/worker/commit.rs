@@ -13,6 +13,7 @@ use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::{LockEntry, PendingCommand};
+use crate::locks::cache::remembered::Remembered;
 use crate::locks::cache::snapshot::RecordSnapshot;
 use crate::locks::stored::content::RecordContent;
 use crate::locks::stored::layout::TicketLayout;
@@ -39,7 +40,7 @@ impl Locks {
             return Box::pin(self.create_empty(flows, entry, snapshot)).await;
         }
         // Others may have created and deleted the record since this read. A record lives for an hour at least.
-        if snapshot.record.is_none()
+        if snapshot.expected == Expected::Absent
             && self.context.now().since(snapshot.read_at) >= ABSENCE_TRUSTED_FOR
         {
             self.invalidate(entry);
@@ -61,21 +62,17 @@ impl Locks {
         }
         let outcome = self.write_record(flows, entry, batch, snapshot, value, author).await;
         self.note_confirmed(entry, outcome, snapshot);
-        if let WriteOutcome::Written(revision) = outcome {
-            // Its times count from `at`, like the validity of its grants.
-            let after = RecordSnapshot {
-                expected: Expected::Revision(revision),
-                floor: revision.order(),
-                now: record.now,
-                record: Some(record.into()),
-                content: content.clone(),
-                seen_at: at,
-                age: Duration::ZERO,
-                read_at: at,
-                ..*snapshot
-            };
-            self.observe(entry, after);
-        }
+        // Its times count from `at`, like the validity of its grants.
+        let after = RecordSnapshot {
+            now: record.now,
+            record: Some(record.into()),
+            content: content.clone(),
+            seen_at: at,
+            age: Duration::ZERO,
+            read_at: at,
+            ..*snapshot
+        };
+        self.keep_written(entry, outcome, after);
         let unused_pages = match outcome {
             WriteOutcome::Written(_) | WriteOutcome::Overwritten => {
                 snapshot.content.pages_not_in(&content)
@@ -144,6 +141,21 @@ impl Locks {
                 self.invalidate(entry);
                 BatchOutcome::Failed(SubmitError::Unknown)
             }
+        }
+    }
+
+    /// `after` still has the revision that the write has replaced.
+    fn keep_written(&self, entry: &LockEntry, outcome: WriteOutcome, after: RecordSnapshot) {
+        match outcome {
+            WriteOutcome::Written(revision) => {
+                let (expected, floor) = (Expected::Revision(revision), revision.order());
+                self.observe(entry, RecordSnapshot { expected, floor, ..after });
+            }
+            // The database may lose it before the next read.
+            WriteOutcome::Overwritten if self.context.store.last_loss().is_some() => {
+                entry.state.lock().remembered.push(Remembered::Record(Box::new(after)));
+            }
+            _ => {}
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tenure_core::{
     Acquire, Answer, Applied, Batch, Change, Command, Cycle, Deadline, Ended, LeaseRecord, Life,
-    Machine, Refusal, SessionEnd, Settled, TicketId, Time, WallTime, limits,
+    LostReason, Machine, Refusal, SessionEnd, Settled, TicketId, Time, WallTime, limits,
 };
 use tenure_runtime::Moment;
 
@@ -56,6 +56,8 @@ pub(crate) struct BatchInput {
     pub(crate) overdue_waiters: Vec<TicketId>,
     /// Stored waits that are refused, with their cycles.
     pub(crate) deadlocks: BTreeMap<TicketId, Cycle>,
+    /// See [`Machine::pause_grants`].
+    pub(crate) is_paused: bool,
 }
 
 impl BatchInput {
@@ -88,6 +90,24 @@ pub(crate) struct BatchResult {
     pub(crate) queued: BTreeMap<TicketId, LeaseRecord>,
     pub(crate) settled: ListenerResults,
     pub(crate) changes: Vec<Change>,
+    pub(crate) is_paused: bool,
+}
+
+impl BatchResult {
+    /// Only replaces the record.
+    pub(crate) fn without_commands(content: RecordContent, now: Time) -> Self {
+        let (answers, queued, settled, changes) = Default::default();
+        BatchResult {
+            now,
+            content,
+            changed: true,
+            answers,
+            queued,
+            settled,
+            changes,
+            is_paused: false,
+        }
+    }
 }
 
 /// Applies a batch as of `at`. `machine` is new, or that of any earlier decision on this lock.
@@ -110,15 +130,7 @@ pub(crate) fn decide(
     }
     metadata.restore_numbers(machine);
     machine.set_undelivered(metadata.undelivered());
-    if input.extend_grace {
-        extend_grace_periods(machine, &input.listeners, now);
-    }
-    for ticket in &input.overdue_waiters {
-        machine.extend_grace(*ticket, now + limits::WAITER_GRACE);
-    }
-    for deadline in &input.due {
-        machine.force_deadline(*deadline);
-    }
+    set_deadlines(machine, input, now);
     let first = machine.apply(&Batch { now, wall, commands: vec![] });
     for (validity, end) in &input.ended_sessions {
         machine.end_attached_session(validity.session.id, end);
@@ -153,7 +165,24 @@ pub(crate) fn decide(
     let changed = state != before.state || metadata != *before.metadata;
     let content = RecordContent { state, metadata: metadata.into(), pages: before.pages.clone() };
     let changes = first.changes.into_iter().chain(second.changes).collect();
-    BatchResult { now, content, changed, answers, queued, settled, changes }
+    let is_paused = input.is_paused;
+    BatchResult { now, content, changed, answers, queued, settled, changes, is_paused }
+}
+
+/// Tells the machine what has expired, and what must not.
+fn set_deadlines(machine: &mut Machine, input: &BatchInput, now: Time) {
+    if input.is_paused {
+        machine.pause_grants();
+    }
+    if input.extend_grace {
+        extend_grace_periods(machine, &input.listeners, now);
+    }
+    for ticket in &input.overdue_waiters {
+        machine.extend_grace(*ticket, now + limits::WAITER_GRACE);
+    }
+    for deadline in &input.due {
+        machine.force_deadline(*deadline);
+    }
 }
 
 /// Applies the disconnects first, and returns the answers in the order of the commands. A client may have repeated its
@@ -237,7 +266,10 @@ fn settle(
     for listener in &input.listeners {
         let ticket = listener.ticket;
         let is_stored = machine.lease_of_waiter(ticket) == listener.lease;
-        if is_stored && machine.is_granted(ticket) == Some(false) {
+        // During a pause, the end of its grant may still be restored.
+        if is_stored
+            && machine.is_granted(ticket).is_some_and(|is_granted| !is_granted || input.is_paused)
+        {
             continue;
         }
         let granted = is_stored.then(|| machine.collect(ticket)).flatten();
@@ -266,6 +298,20 @@ fn refusal_for(machine: &Machine, listener: &Listener, results: &[(TicketId, Set
         None => over(),
     };
     Settled::Refused(Box::new(refusal))
+}
+
+/// Whether an answer may be due only to lost writes. `is_paused`: see [`Machine::pause_grants`].
+pub(crate) fn may_be_wrong(answer: &Answer, is_paused: bool, is_restored: bool) -> bool {
+    match answer {
+        Answer::Refused(refusal) => match &**refusal {
+            Refusal::Held(_) if is_paused => true,
+            Refusal::Lost(lost) if lost.reason != LostReason::Unknown => false,
+            _ => !is_restored,
+        },
+        Answer::Released(it) if !it.released && !it.cancelled && it.depth == 0 => !is_restored,
+        Answer::JobChanged { is_accepted: false } => !is_restored,
+        _ => false,
+    }
 }
 
 /// An answer that is returned `by` later than it was decided: less of its TTL is left. `None`: nothing is left. The

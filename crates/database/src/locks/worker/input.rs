@@ -20,6 +20,7 @@ impl Locks {
         entry: &LockEntry,
         batch: &CommandBatch,
         state: &RecordState,
+        is_paused: bool,
     ) -> Result<BatchInput, SubmitError> {
         let commands =
             batch.pending.iter().map(|pending| self.with_remaining_quota(entry, &pending.command));
@@ -63,6 +64,7 @@ impl Locks {
             extend_grace: batch.extend_grace,
             overdue_waiters,
             deadlocks: BTreeMap::new(),
+            is_paused,
         })
     }
 

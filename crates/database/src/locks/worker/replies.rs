@@ -12,12 +12,18 @@ use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::{Disconnect, LockEntry};
 use crate::locks::worker::CommandBatch;
-use crate::locks::worker::decide::{BatchResult, acquire_of, age_answer, is_sessionless};
+use crate::locks::worker::decide::{
+    BatchResult, acquire_of, age_answer, is_sessionless, may_be_wrong,
+};
 use crate::locks::worker::outcome::{Outcome, Reply, WaitTarget};
 use crate::options::Scope;
+use crate::pause::RECOVERING;
 
 /// How often a record with waiters is read, even if no change was observed: events may be lost.
 const REREAD_INTERVAL: Duration = Duration::from_secs(1);
+/// The shortest time until a timer wakes the worker during a pause.
+const PAUSED_DELAY_MIN: Duration = Duration::from_millis(100);
+
 /// A busy lock is polled if a waiter here is among this many first holders and waiters.
 const POLLED_MAX: usize = 6;
 const POLL_DELAY_MIN: Duration = Duration::from_millis(1);
@@ -41,7 +47,11 @@ impl Locks {
         let passed = if ignores_delay { Duration::ZERO } else { passed };
         for (pending, answer) in batch.pending.into_iter().zip(decision.answers) {
             let ticket = new_ticket(&pending.command, &answer);
-            let reply = age_answer(answer, passed).ok_or(SubmitError::Unknown);
+            let is_restored = self.context.is_restored_since(pending.received_at);
+            let reply = match may_be_wrong(&answer, decision.is_paused, is_restored) {
+                true => Err(RECOVERING),
+                false => age_answer(answer, passed).ok_or(SubmitError::Unknown),
+            };
             let reply = reply
                 .map(|answer| self.reply(entry, &pending.command, answer, &decision.queued, at));
             let is_valid = reply.is_ok();
@@ -107,7 +117,8 @@ impl Locks {
     pub(super) fn schedule(self: &Arc<Self>, entry: &Arc<LockEntry>, grace_extended: bool) {
         let now = self.context.now();
         let mut state = entry.state.lock();
-        state.retry_at = None;
+        // A waiter whose grant is withheld may be past its time.
+        state.retry_at = self.context.is_paused().then(|| now + PAUSED_DELAY_MIN);
         let waits = !state.waiters.is_empty();
         state.extend_grace_at = match state.extend_grace_at {
             _ if !state.waiters.values().any(|w| is_sessionless(w.request.as_deref())) => None,
@@ -139,7 +150,10 @@ impl Locks {
         let mut state = entry.state.lock();
         state.retry_at = Some(retry_at);
         state.disconnects.extend(disconnects);
-        if !state.waiters.is_empty() || !state.disconnects.is_empty() {
+        if !(state.waiters.is_empty()
+            && state.disconnects.is_empty()
+            && state.remembered.is_empty())
+        {
             state.reread_at = Some(retry_at);
         }
     }

@@ -1,8 +1,8 @@
-//! A replica takes over that lacks the last writes. Locks can be lost, but no token or id is given twice.
+//! A replica takes over that lacks the last writes. Locks are restored, and no token or id is given twice.
 
 use std::time::Duration;
 
-use tenure_core::{Answer, Command, TableName, TakeIds, Token};
+use tenure_core::{Answer, Command, SubmitError, TableName, TakeIds, Token, Unready};
 use tenure_database::Database;
 use tenure_store::{Found, Key};
 use tenure_test_databases::loopback;
@@ -40,7 +40,7 @@ async fn check_tokens_rise(
 ) {
     let proxy = Proxy::start(loopback(primary), Flow::forward_all);
     let old = real_coordinator(&open_store(&url(proxy.address.port())).await).await;
-    let kept = use_lock(&old).await;
+    use_lock(&old).await;
     release(&old, &take(&old, lasting("idle", Duration::ZERO)).await).await;
     create_row(&old, "kept").await;
     assert_eq!(take_id(&old).await, 1);
@@ -49,6 +49,7 @@ async fn check_tokens_rise(
     create_row(&old, "lost").await;
     use_lock(&old).await;
     let lost = use_lock(&old).await;
+    let held = take(&old, lasting("held", Duration::ZERO)).await;
     promote();
     let store = open_store(&url(replica)).await;
     let idle = async || match store.get(&Key::new("locks/idle").unwrap()).await.unwrap() {
@@ -56,7 +57,8 @@ async fn check_tokens_rise(
         other => panic!("{other:?}"),
     };
     let (idle_before, new) = (idle().await, real_coordinator(&store).await);
-    assert_eq!(new.lock(&name("job")).await.unwrap().latest_token, Some(kept), "writes are lost");
+    let early = new.submit(Command::Acquire(Box::new(lasting("held", Duration::ZERO)))).await;
+    assert_eq!(early.err(), Some(SubmitError::Unavailable(Unready::Recovering)));
     proxy.lead_to(Some(loopback(replica)));
     let request = Command::Acquire(Box::new(lasting("job", Duration::ZERO)));
     let mut granted = None;
@@ -71,6 +73,8 @@ async fn check_tokens_rise(
     assert!(granted.token() > lost, "{} after {lost}", granted.token());
     release(&old, &granted).await;
     wait_until(async || old.tables(None, 1).await.is_ok_and(|it| it.tables[0].rows == 1)).await;
+    new.await_end_of_pause().await;
+    assert_eq!(new.lock(&name("held")).await.unwrap().holders[0].holder.token, held.token());
     assert!(use_lock(&new).await > granted.token());
     assert_eq!([take_id(&new).await, take_id(&new).await], [2_000_002, 2_000_003]);
     assert_eq!(idle().await, idle_before, "a failover does not rewrite every record");

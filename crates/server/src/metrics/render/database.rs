@@ -4,7 +4,7 @@ use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
-use tenure_database::Database;
+use tenure_database::{Database, RestoredCounts};
 
 use super::{gauge, registered};
 
@@ -35,6 +35,19 @@ pub(super) fn register(r: &mut Registry, database: &Database) {
     }
     let help = "1 if etcd is half full, and the server may not compact its history";
     gauge(r, "store_compaction_refused", help, f64::from(meters.is_compaction_refused()));
+    let help = "1 while new grants pause, because the database may have lost writes";
+    gauge(r, "store_paused", help, f64::from(database.is_paused()));
+    let RestoredCounts { locks, sessions, keys } = meters.restored();
+    let restored: Family<[(&str, &str); 1], Counter> = Family::default();
+    for (kind, count) in [("lock", locks), ("session", sessions), ("key", keys)] {
+        restored.get_or_create(&[("kind", kind)]).inc_by(count);
+    }
+    registered(
+        r,
+        "store_restored",
+        "Records written back after the database had lost writes",
+        restored,
+    );
     let commands = ConstCounter::new(meters.commands());
     registered(r, "store_commands", "Commands carried out by writes of locks", commands);
 }

@@ -14,6 +14,7 @@ use scylla::statement::{Consistency, Statement};
 use super::error::of_preparation;
 use super::replication::{NodesByDatacenter, Replicas, replication_options};
 use super::statements::Values;
+use crate::drivers::options::accepts_lost_writes;
 use crate::{BadUrl, OpenError, StoreUrl, Survives};
 
 /// The version of the tables below.
@@ -71,11 +72,15 @@ pub(super) async fn prepare(
         let why = format!("Cassandra {release} is too old: upgrade to {major}.{minor} or newer");
         return Err(setup.unfit(why));
     }
+    let sync = if is_scylla { None } else { setup.sync_warning().await? };
+    if let (Some(why), false) = (&sync, accepts_lost_writes(url)?) {
+        return Err(setup.unfit(format!("{why}, or add lost_writes=accept to the URL")));
+    }
     // Without enough live replicas, no statement on the keyspace can succeed.
     setup.replicas().await?;
     let id = setup.find_or_create().await.map_err(about_tablets)?;
     let survives = setup.replicas().await?.map_or(Survives::Restart, Replicas::survives);
-    let sync = if is_scylla { None } else { setup.sync_warning().await };
+
     let warnings = sync.into_iter().chain(known_fault(is_scylla, &release)).collect();
     Ok(Prepared { id, survives, warnings })
 }
@@ -219,10 +224,13 @@ impl SchemaSetup<'_> {
 
     /// Reads the setting of one node, because all nodes should have the same. ScyllaDB syncs every conditional write,
     /// whatever the setting.
-    async fn sync_warning(&self) -> Option<String> {
+    async fn sync_warning(&self) -> Result<Option<String>, OpenError> {
         let text = "SELECT value FROM system_views.settings WHERE name = 'commitlog_sync'";
-        match self.ask::<(String,)>(text, &()).await.as_deref() {
-            Ok([(sync,)]) if !sync.contains("periodic") => None,
+        let read = match self.ask::<(String,)>(text, &()).await {
+            Err(error @ OpenError::Unavailable { .. }) => return Err(error),
+            read => read,
+        };
+        Ok(match read.as_deref() { Ok([(sync,)]) if !sync.contains("periodic") => None,
             Ok([_]) => Some(
                 "a node that loses power can lose the acknowledged writes of the last seconds, \
                 because `commitlog_sync` is `periodic`: set it to `batch` or `group`"
@@ -230,10 +238,7 @@ impl SchemaSetup<'_> {
             ),
             _ => Some(
                 "`commitlog_sync` cannot be read, so a node that loses power may lose acknowledged \
-                writes: allow the user to read system_views.settings"
-                    .into(),
-            ),
-        }
+                writes: allow the user to read system_views.settings".into(), ), })
     }
 
     async fn has_table(&self, keyspace: &str, table: &str) -> Result<bool, OpenError> {

@@ -7,7 +7,7 @@ use sqlx::error::DatabaseError;
 use sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, query_as};
 
-use super::{role, statements};
+use super::{losses, role, statements};
 use crate::drivers::sql::{
     Connect, ConnectError, Host, HostSettings, Hosts, LowMarks, apply_settings, connect_for_guard,
 };
@@ -94,7 +94,7 @@ async fn is_galera(connection: &mut MySqlConnection) -> Result<bool, sqlx::Error
     Ok(wsrep.is_some_and(|(_, value)| value == "ON"))
 }
 
-/// Creates the pooled connections. The first connection to a replica that took over advances the counters.
+/// Creates the pooled connections. Each looks for a [loss](losses) of writes.
 pub(super) struct MySqlConnector {
     pub(super) hosts: MySqlHosts,
     pub(super) low_marks: LowMarks,
@@ -106,12 +106,16 @@ impl Connect for MySqlConnector {
 
     async fn connect(&self) -> Result<MySqlConnection, ConnectError> {
         let mut connection = self.hosts.connect().await?;
-        // Each node of a Galera cluster has all acknowledged writes.
-        if !is_galera(&mut connection).await? {
-            statements::skip_lost_revisions(&mut connection).await?;
+        if is_galera(&mut connection).await? {
+            losses::read_marks(&mut connection, &self.low_marks).await?;
+        } else {
+            losses::notice(&mut connection, &self.low_marks).await??;
         }
-        self.low_marks.update(statements::read_low_marks(&mut connection).await?);
         Ok(connection)
+    }
+
+    fn target(&self) -> Option<(u64, u64)> {
+        Some(self.low_marks.target())
     }
 
     fn is_not_primary(error: &sqlx::Error) -> bool {

@@ -1,20 +1,33 @@
 //! Whether a server is the primary. A planned switchover makes the old primary read-only but keeps its connections
 //! open, so each statement checks the role.
 
-/// The role as an SQL expression. It is text, because `read_only` is a number on some servers and a word on others.
-/// Aurora marks its readers with `innodb_read_only`.
-macro_rules! role {
+/// An SQL expression that identifies the server.
+macro_rules! server {
     () => {
-        "CAST(CONCAT_WS(' ', @@global.read_only, @@global.innodb_read_only) AS CHAR)"
+        "CAST(CONCAT_WS(':', @@hostname, @@port, @@server_id) AS BINARY)"
     };
 }
+
+/// The role as an SQL expression. It is text, because `read_only` is a number on some servers and a word on others.
+/// Aurora marks its readers with `innodb_read_only`. A further word says that a proxy has moved the connection away from the server
+/// to which `losses.rs` has bound it.
+macro_rules! role {
+    () => {
+        concat!(
+            "CAST(CONCAT_WS(' ', @@global.read_only, @@global.innodb_read_only, IF(@tenure_server <> ",
+            $crate::drivers::mysql::role::server!(),
+            ", 'moved', NULL)) AS CHAR)"
+        )
+    };
+}
+
 /// An SQL condition that holds if the server accepts writes.
 macro_rules! is_primary {
     () => {
         concat!(role!(), " IN ('0 0', 'OFF 0', '0 OFF', 'OFF OFF')")
     };
 }
-pub(super) use {is_primary, role};
+pub(super) use {is_primary, role, server};
 
 use sqlx::mysql::MySqlConnection;
 use sqlx::query_scalar;

@@ -34,7 +34,7 @@ impl MySqlSettings {
     }
 
     /// Why the server cannot be used: it could lose acknowledged writes, or the driver would not work.
-    pub(super) fn unsupported(&self) -> Option<String> {
+    pub(super) fn unsupported(&self, accepts_lost_writes: bool) -> Option<String> {
         let takes_back = "a crash can lose acknowledged writes: set";
         let (flush, sync) = (self.get("innodb_flush_log_at_trx_commit"), self.get("sync_binlog"));
         let is_logged = self.has_binary_log();
@@ -49,6 +49,10 @@ impl MySqlSettings {
             "binlog_format is STATEMENT, which excludes READ COMMITTED: set it to ROW".into()
         } else if packet.parse::<usize>().is_ok_and(|bytes| bytes < PACKET_BYTES_MIN) {
             format!("max_allowed_packet is {packet}: set it to {PACKET_BYTES_MIN} or more")
+        } else if self.get("wsrep_on") == "ON" && !accepts_lost_writes {
+            "wsrep_on is ON, and Galera can lose acknowledged writes without a sign, so that two clients hold \
+             one lock: use a server with replicas, or add lost_writes=accept to the URL"
+                .into()
         } else {
             return None;
         };
@@ -56,7 +60,7 @@ impl MySqlSettings {
     }
 
     /// Why locks on this server are for efficiency only, if the URL has this number of hosts.
-    pub(super) fn warnings(&self, hosts: usize) -> Vec<String> {
+    pub(super) fn warnings(&self, hosts: usize, accepts_lost_writes: bool) -> Vec<String> {
         let replication = if self.get("wsrep_on") == "ON" {
             Some(
                 "a Galera cluster can lose acknowledged writes when nodes crash or are \
@@ -77,7 +81,7 @@ impl MySqlSettings {
         } else {
             None
         };
-        let replication = replication.map(str::to_owned);
+        let replication = replication.filter(|_| accepts_lost_writes).map(str::to_owned);
         replication.into_iter().chain(known_fault(self.get("version"))).collect()
     }
 }
@@ -139,8 +143,8 @@ mod tests {
 
     #[test]
     fn settings_that_lose_writes_are_unsupported() {
-        assert_eq!(settings(&[]).unsupported(), None);
-        assert_eq!(settings(&[("log_bin", "OFF"), ("sync_binlog", "0")]).unsupported(), None);
+        assert_eq!(settings(&[]).unsupported(false), None);
+        assert_eq!(settings(&[("log_bin", "OFF"), ("sync_binlog", "0")]).unsupported(false), None);
         for setting in [
             ("innodb_flush_log_at_trx_commit", "2"),
             ("innodb_flush_method", "nosync"),
@@ -148,16 +152,20 @@ mod tests {
             ("binlog_format", "STATEMENT"),
             ("max_allowed_packet", "1048576"),
         ] {
-            let why = settings(&[setting]).unsupported().unwrap();
+            let why = settings(&[setting]).unsupported(false).unwrap();
             assert!(why.contains(setting.0), "{why}");
         }
     }
 
     #[test]
     fn galera_and_versions_that_lose_writes_cause_a_warning() {
-        assert!(settings(&[]).warnings(1).is_empty());
-        assert!(settings(&[]).warnings(2)[0].contains("read_only"));
-        assert!(settings(&[("wsrep_on", "ON")]).warnings(3)[0].contains("Galera"));
+        assert!(settings(&[]).warnings(1, true).is_empty());
+        assert!(settings(&[]).warnings(2, true)[0].contains("read_only"));
+        assert!(settings(&[]).warnings(2, false).is_empty());
+        let galera = settings(&[("wsrep_on", "ON")]);
+        assert!(galera.unsupported(false).unwrap().contains("lost_writes=accept"));
+        assert_eq!(galera.unsupported(true), None);
+        assert!(galera.warnings(3, true)[0].contains("Galera"));
         for (version, is_known) in [
             ("10.11.5-MariaDB-log", true),
             ("10.11.6-MariaDB", false),
@@ -168,7 +176,7 @@ mod tests {
             ("8.0.30", false),
             ("8.4.3", false),
         ] {
-            let warnings = settings(&[("version", version)]).warnings(1);
+            let warnings = settings(&[("version", version)]).warnings(1, true);
             assert_eq!(!warnings.is_empty(), is_known, "{version}: {warnings:?}");
         }
     }

@@ -7,7 +7,8 @@ use tokio::time::timeout;
 use super::connector::{MySqlConnector, MySqlHosts};
 use super::durability::DurableCounters;
 use super::settings::MySqlSettings;
-use super::{MySql, batches, statements};
+use super::{MySql, batches, losses, statements};
+use crate::drivers::options::accepts_lost_writes;
 use crate::drivers::sql::{
     self, Connect, ConnectError, LowMarks, Pool, SqlOptions, Tables, VERSION,
 };
@@ -16,12 +17,13 @@ use crate::url::StoreUrl;
 
 pub(super) async fn open(url: &StoreUrl) -> Result<MySql, OpenError> {
     let options = SqlOptions::of(url, MySql::PARTITIONS)?;
+    let accepts_lost_writes = accepts_lost_writes(url)?;
     let hosts = MySqlHosts::of(url, options.timeout)?;
     let mut connection = hosts.connect().await.map_err(|error| open_error(url, error))?;
     let prepared = timeout(options.timeout, async {
         let settings = MySqlSettings::read(&mut connection).await;
         let settings = settings.map_err(|error| failed(url, &error))?;
-        if let Some(why) = settings.unsupported() {
+        if let Some(why) = settings.unsupported(accepts_lost_writes) {
             return Err(sql::unfit(url, why));
         }
         let id = prepare(url, &mut connection, options.timeout.as_secs()).await?;
@@ -36,13 +38,23 @@ pub(super) async fn open(url: &StoreUrl) -> Result<MySql, OpenError> {
         why: format!("no answer within {:?}", options.timeout),
     };
     let (settings, id, has_batches) = prepared.await.map_err(late)??;
-    let warnings = settings.warnings(url.hosts.len());
+    let warnings = settings.warnings(url.hosts.len(), accepts_lost_writes);
     let has_binary_log = settings.has_binary_log();
     let low_marks = LowMarks::default();
     let connector = MySqlConnector { hosts, low_marks: low_marks.clone() };
     let pool = Pool::new(connector, options.connections_max, options.timeout);
     let durable = DurableCounters::new(MySql::PARTITIONS + 1);
-    Ok(MySql { id, options, pool, low_marks, durable, has_batches, has_binary_log, warnings })
+    Ok(MySql {
+        id,
+        options,
+        pool,
+        low_marks,
+        accepts_lost_writes,
+        durable,
+        has_batches,
+        has_binary_log,
+        warnings,
+    })
 }
 
 pub(super) fn open_error(url: &StoreUrl, error: ConnectError) -> OpenError {
@@ -173,8 +185,9 @@ async fn create(
     timeout_seconds: u64,
 ) -> Result<(), sqlx::Error> {
     // A name has at most 64 characters.
-    let database = statements::md5_of(connection, "SELECT CAST(DATABASE() AS BINARY)").await?;
-    let name = format!("tenure.{database}");
+    let database: Vec<u8> =
+        query_scalar("SELECT CAST(DATABASE() AS BINARY)").fetch_one(&mut *connection).await?;
+    let name = format!("tenure.{}", losses::hash(&database));
     let taken: Result<Option<i64>, _> = query_scalar("SELECT CAST(GET_LOCK(?, ?) AS SIGNED)")
         .bind(&name)
         .bind(timeout_seconds)
@@ -189,7 +202,7 @@ async fn create(
         .bind(id.as_bytes())
         .execute(&mut *connection)
         .await?;
-    statements::record_server(connection).await?;
+    losses::record_server(connection).await?;
     if is_locked {
         query("DO RELEASE_LOCK(?)").bind(&name).execute(connection).await?;
     }

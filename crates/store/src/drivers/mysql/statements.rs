@@ -2,9 +2,8 @@
 
 use std::iter::once;
 
-use md5::{Digest, Md5};
 use sqlx::mysql::{MySqlConnection, MySqlDatabaseError};
-use sqlx::{Connection, query, query_as, query_scalar};
+use sqlx::{query, query_as, query_scalar};
 
 use super::batches::read_union;
 use super::role::{if_primary, is_primary, role, role_of};
@@ -18,10 +17,6 @@ use crate::long_timer::long_timer;
 
 /// Rows that one step of a trim checks.
 const TRIM_ROWS: i64 = 1_000;
-/// More writes than a replica can lag behind in one partition. Galera clusters do not need this.
-const COUNTER_JUMP: i64 = crate::drivers::sql::COUNTER_JUMP_MIN;
-/// Its hash identifies a server.
-const SERVER: &str = "SELECT CAST(CONCAT_WS(':', @@hostname, @@port, @@server_id) AS BINARY)";
 /// Most messages to keep, and for how many seconds.
 const MESSAGES_MAX: i64 = 10_000;
 const MESSAGES_AGE_SECONDS_MAX: i64 = 60;
@@ -100,59 +95,6 @@ BEGIN
   INSERT INTO tenure_message (n, topic, message) VALUES (drawn, t, m);
   COMMIT;
 END";
-
-/// The result of a query as `MD5()` gives it. MySQL lacks that function since 9.6, but tables have stored its results.
-pub(super) async fn md5_of(
-    connection: &mut MySqlConnection,
-    select: &'static str,
-) -> Result<String, sqlx::Error> {
-    let bytes: Vec<u8> = query_scalar(select).fetch_one(connection).await?;
-    Ok(hex::encode(Md5::digest(bytes)))
-}
-
-/// Records which server wrote last.
-pub(super) async fn record_server(connection: &mut MySqlConnection) -> Result<(), sqlx::Error> {
-    let server = md5_of(connection, SERVER).await?;
-    let record = query("INSERT IGNORE INTO tenure_meta VALUES ('server', ?)");
-    record.bind(server.as_bytes()).execute(connection).await.map(drop)
-}
-
-/// After a failover, the new primary may lack the last acknowledged writes, and must not reuse their revisions. So
-/// the counters jump over them, and watches resynchronise. Concurrent calls wait for the first one, and then find
-/// nothing to do.
-pub(super) async fn skip_lost_revisions(
-    connection: &mut MySqlConnection,
-) -> Result<(), sqlx::Error> {
-    let server = md5_of(connection, SERVER).await?;
-    let others =
-        query_scalar("SELECT COUNT(*) FROM tenure_meta WHERE name = 'server' AND value <> ?");
-    let others: i64 = others.bind(server.as_bytes()).fetch_one(&mut *connection).await?;
-    if others == 0 {
-        return Ok(());
-    }
-    let mut transaction = connection.begin().await?;
-    let take_over = query("UPDATE tenure_meta SET value = ? WHERE name = 'server' AND value <> ?");
-    let noted = take_over
-        .bind(server.as_bytes())
-        .bind(server.as_bytes())
-        .execute(&mut *transaction)
-        .await?;
-    if noted.rows_affected() > 0 {
-        query("UPDATE tenure_feed SET low = n + ?, n = n + ?")
-            .bind(COUNTER_JUMP)
-            .bind(COUNTER_JUMP)
-            .execute(&mut *transaction)
-            .await?;
-    }
-    transaction.commit().await
-}
-
-/// The low marks of the partitions, in order.
-pub(super) async fn read_low_marks(
-    connection: &mut MySqlConnection,
-) -> Result<Vec<i64>, sqlx::Error> {
-    query_scalar("SELECT low FROM tenure_feed ORDER BY p").fetch_all(connection).await
-}
 
 pub(super) async fn get(
     connection: &mut MySqlConnection,

@@ -40,15 +40,22 @@ pub(crate) async fn open(url: &StoreUrl) -> Result<Nats, OpenError> {
     let subjects = Subjects { bucket: bucket(url)? };
     let replicas = replicas(url)?;
     let is_synced = is_synced(url)?;
+    let accepts_lost_writes = options::accepts_lost_writes(url)?;
     let connection = NatsConnection::open(url, timeout).await?;
     let at = |refused: BucketError| refused.at(url);
     if is_synced && !connection.client.is_server_compatible(2, 10, 0) {
         let version = connection.client.server_info().version;
         let why = format!(
             "nats-server {version} has no `sync_interval`: upgrade it to 2.10 or newer, or \
-             remove `sync=always` from the URL"
+             replace sync=always in the URL with lost_writes=accept"
         );
         return Err(at(BucketError::Unfit(why)));
+    }
+    if !is_synced && !accepts_lost_writes {
+        let why = "NATS syncs every two minutes by default, and can then lose acknowledged writes without a sign, so that \
+                   two clients hold one lock: give the servers `sync_interval: always` and add sync=always to the URL, or \
+                   add lost_writes=accept";
+        return Err(at(BucketError::Unfit(why.into())));
     }
     let (info, members) =
         find_or_create_stream(&connection, &subjects, url, replicas).await.map_err(at)?;

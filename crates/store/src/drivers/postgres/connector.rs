@@ -12,7 +12,7 @@ use sqlx::postgres::{PgConnectOptions, PgConnection, PgSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, Row, raw_sql};
 use tokio::net::lookup_host;
 
-use super::{login, pooler, statements, warnings};
+use super::{login, losses, pooler, statements, warnings};
 use crate::drivers::sql::{
     Connect, ConnectError, Host, HostSettings, Hosts, LowMarks, apply_settings, connect_for_guard,
 };
@@ -150,7 +150,7 @@ impl Host for PgHost {
     }
 }
 
-/// Creates the pooled connections. The first connection to a standby that took over advances the counters.
+/// Creates the pooled connections. Each looks for a [loss](losses) of writes.
 pub(super) struct PgConnector {
     pub(super) hosts: PgHosts,
     pub(super) low_marks: LowMarks,
@@ -163,13 +163,12 @@ impl Connect for PgConnector {
     async fn connect(&self) -> Result<PgConnection, ConnectError> {
         let mut connection = self.hosts.connect().await?;
         statements::fix_plans(&mut connection).await?;
-        if let Some(timeline) = statements::timeline(&mut connection).await?
-            && statements::is_other_timeline(&mut connection, &timeline).await?
-        {
-            statements::skip_lost_revisions(&mut connection, &timeline).await?;
-        }
-        self.low_marks.update(statements::read_low_marks(&mut connection).await?);
+        losses::notice(&mut connection, &self.low_marks).await??;
         Ok(connection)
+    }
+
+    fn target(&self) -> Option<(u64, u64)> {
+        Some(self.low_marks.target())
     }
 
     fn is_not_primary(error: &sqlx::Error) -> bool {

@@ -56,7 +56,7 @@ impl PgSettings {
     }
 
     /// Why locks on this server are for efficiency only, if the URL has this number of hosts.
-    pub(super) fn warnings(&self, hosts: usize) -> Vec<String> {
+    pub(super) fn warnings(&self, hosts: usize, accepts_lost_writes: bool) -> Vec<String> {
         let mut warnings = Vec::new();
         if self.full_page_writes == "off" {
             warnings.push(
@@ -65,12 +65,12 @@ impl PgSettings {
                     .into(),
             );
         }
-        if !self.is_synchronous() && (self.standbys.is_some() || hosts > 1) {
+        if accepts_lost_writes && !self.is_synchronous() && (self.standbys.is_some() || hosts > 1) {
             let who = self.standbys.as_ref().map_or(String::new(), |names| format!(" ({names})"));
             warnings.push(format!(
                 "its standbys{who} are asynchronous: one that takes over may lack the last writes, \
-                and can grant their locks again; list the standbys that can take over in \
-                synchronous_standby_names"
+                and can grant their locks again; remove lost_writes=accept from the URL, or list the \
+                 standbys that can take over in synchronous_standby_names"
             ));
         }
         if self.is_synchronous() && !super::warnings::is_detectable() {
@@ -120,11 +120,16 @@ mod tests {
 
     #[test]
     fn asynchronous_standbys_cause_a_warning() {
-        assert!(settings().warnings(1).is_empty());
+        assert!(settings().warnings(1, true).is_empty());
         let followed = PgSettings { standbys: Some("replica_1".into()), ..settings() };
-        assert!(followed.warnings(1)[0].contains("(replica_1)"), "{:?}", followed.warnings(1));
+        assert!(
+            followed.warnings(1, true)[0].contains("(replica_1)"),
+            "{:?}",
+            followed.warnings(1, true)
+        );
+        assert!(followed.warnings(2, false).is_empty());
         let synchronous = PgSettings { synchronous_standby_names: "*".into(), ..followed };
-        assert!(synchronous.warnings(2).is_empty());
+        assert!(synchronous.warnings(2, true).is_empty());
         assert_eq!(synchronous.survives(), Survives::Failover);
     }
 
@@ -133,7 +138,7 @@ mod tests {
         let of = |version, names: &str| {
             let names = names.into();
             !PgSettings { version, synchronous_standby_names: names, ..settings() }
-                .warnings(1)
+                .warnings(1, true)
                 .is_empty()
         };
         assert!(of(150_010, "") && of(150_010, "*") && of(120_022, ""));

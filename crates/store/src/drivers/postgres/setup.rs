@@ -12,7 +12,8 @@ use super::notifications::{NotificationListener, Notifier};
 use super::pooler::SHARED_SESSION;
 use super::settings::PgSettings;
 use super::standby::Confirmations;
-use super::{Postgres, statements};
+use super::{Postgres, losses, statements};
+use crate::drivers::options::accepts_lost_writes;
 use crate::drivers::sql::{self, Connect, ConnectError, LowMarks, Pool, SqlOptions, Tables};
 use crate::error::OpenError;
 use crate::url::StoreUrl;
@@ -23,6 +24,7 @@ const SETUP_LOCK: i64 = 0x7465_6e75_7265;
 pub(super) async fn open(url: &StoreUrl) -> Result<Postgres, OpenError> {
     let options = SqlOptions::of(url, Postgres::PARTITIONS)?;
     let tables = TablesOption::of(url)?;
+    let accepts_lost_writes = accepts_lost_writes(url)?;
     let hosts = PgHosts::of(url, options.timeout)?;
     let mut connection = hosts.connect().await.map_err(|error| open_error(url, error))?;
     let prepared = timeout(options.timeout, async {
@@ -34,7 +36,11 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Postgres, OpenError> {
         let id = prepare(url, &mut connection, tables).await?;
         // The connection is not needed any more, so errors do not matter.
         let _ = connection.close().await;
-        Ok::<_, OpenError>((settings.survives(), settings.warnings(url.hosts.len()), id))
+        Ok::<_, OpenError>((
+            settings.survives(),
+            settings.warnings(url.hosts.len(), accepts_lost_writes),
+            id,
+        ))
     });
     let late = |_| OpenError::Unavailable {
         url: url.to_string(),
@@ -53,6 +59,7 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Postgres, OpenError> {
         tables,
         pool,
         low_marks,
+        accepts_lost_writes,
         confirmations: Confirmations::new(Postgres::PARTITIONS),
         notifier_pool,
         hosts,
@@ -136,7 +143,7 @@ async fn version(connection: &mut PgConnection) -> Result<Option<String>, sqlx::
 /// connection is closed after opening, which releases the lock in any case.
 async fn create(connection: &mut PgConnection, id: &str) -> Result<(), sqlx::Error> {
     query("SELECT pg_advisory_lock($1)").bind(SETUP_LOCK).execute(&mut *connection).await?;
-    let timeline = statements::timeline(connection).await?;
+    let timeline = losses::read_wal(connection).await?.map(|wal| wal.timeline);
     let mut transaction = connection.begin().await?;
     if version(&mut transaction).await?.is_none() {
         transaction.execute(raw_sql(statements::CREATE)).await?;

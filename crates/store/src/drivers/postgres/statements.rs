@@ -17,8 +17,6 @@ use crate::long_timer::long_timer;
 const TRIM_ROWS: i64 = 1_000;
 /// Most bytes of their values, which the step may have to move.
 const TRIM_BYTES_MAX: i64 = 8 << 20;
-/// More writes than a standby can lag behind in one partition.
-const COUNTER_JUMP: i64 = 1 << 28;
 
 /// The tables. The schema may exist already, so that the user needs no permission to create one.
 pub(super) const CREATE: &str = "
@@ -32,52 +30,6 @@ CREATE TABLE tenure.change (p int, n bigint, key bytea NOT NULL, prev bigint NOT
   written_at timestamptz NOT NULL, PRIMARY KEY (p, n));
 INSERT INTO tenure.feed SELECT p, 0, 0 FROM generate_series(0, 15) p;
 ";
-
-/// The server's timeline, which changes when a standby takes over. `None` if a managed service hides it: its servers
-/// share one disk, so none lags behind.
-pub(super) async fn timeline(connection: &mut PgConnection) -> Result<Option<String>, sqlx::Error> {
-    let timeline = query_scalar("SELECT left(pg_walfile_name(pg_current_wal_insert_lsn()), 8)");
-    match timeline.fetch_one(connection).await {
-        Ok(timeline) => Ok(Some(timeline)),
-        Err(sqlx::Error::Database(_)) => Ok(None),
-        Err(error) => Err(error),
-    }
-}
-
-/// Whether a server with another timeline wrote the tables.
-pub(super) async fn is_other_timeline(
-    connection: &mut PgConnection,
-    timeline: &str,
-) -> Result<bool, sqlx::Error> {
-    query_scalar("SELECT count(*) > 0 FROM tenure.meta WHERE name = 'timeline' AND value <> $1")
-        .bind(timeline)
-        .fetch_one(connection)
-        .await
-}
-
-/// After a failover, the new primary may lack the last acknowledged writes, and must not reuse their revisions. So
-/// the counters jump over them, and watches resynchronise. Concurrent calls wait for the first one, and then find
-/// nothing to do.
-pub(super) async fn skip_lost_revisions(
-    connection: &mut PgConnection,
-    timeline: &str,
-) -> Result<(), sqlx::Error> {
-    query(
-        "WITH taken_over AS (UPDATE tenure.meta SET value = $1 \
-         WHERE name = 'timeline' AND value <> $1 RETURNING 1) \
-         UPDATE tenure.feed SET n = n + $2, low = n + $2 WHERE EXISTS (SELECT FROM taken_over)",
-    )
-    .bind(timeline)
-    .bind(COUNTER_JUMP)
-    .execute(connection)
-    .await
-    .map(drop)
-}
-
-/// The low marks of the partitions, in order.
-pub(super) async fn read_low_marks(connection: &mut PgConnection) -> Result<Vec<i64>, sqlx::Error> {
-    query_scalar("SELECT low FROM tenure.feed ORDER BY p").fetch_all(connection).await
-}
 
 pub(super) async fn get(
     connection: &mut PgConnection,

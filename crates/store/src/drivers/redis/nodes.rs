@@ -132,7 +132,7 @@ impl Nodes {
         }
     }
 
-    async fn look_up_masters(&self) -> Result<Arc<[Address]>, CommandError> {
+    pub(super) async fn look_up_masters(&self) -> Result<Arc<[Address]>, CommandError> {
         let masters: Arc<[Address]> = match &self.topology {
             Topology::Single(address) => HashTag::all().map(|_| address.clone()).collect(),
             Topology::Sentinels { addresses, login, name } => {
@@ -143,6 +143,14 @@ impl Nodes {
         };
         self.known.lock().masters = Some(masters.clone());
         Ok(masters)
+    }
+
+    /// Replaces the known master of all tags, if `successor` names another for it.
+    pub(super) fn replace_master(&self, successor: impl FnOnce(&Address) -> Option<Address>) {
+        let masters = &mut self.known.lock().masters;
+        if let Some(master) = masters.as_ref().and_then(|masters| successor(&masters[0])) {
+            *masters = Some(HashTag::all().map(|_| master.clone()).collect());
+        }
     }
 
     fn known_connection(&self, tag: HashTag) -> Option<Arc<RedisConnection>> {
@@ -285,20 +293,21 @@ async fn query_sentinels(
     login: &Login,
     name: &str,
 ) -> Result<Address, CommandError> {
-    let asked = addresses.iter().map(|address| query_sentinel(address, login, name));
+    let asked = addresses.iter().map(|address| async move {
+        query_sentinel(&RedisConnection::open(login, address).await?, address, name).await
+    });
     let nobody = || Err(CommandError::NotExecuted("no sentinel could be reached".into()));
     first_success(asked).await.unwrap_or_else(nobody)
 }
 
-async fn query_sentinel(
+pub(super) async fn query_sentinel(
+    connection: &RedisConnection,
     address: &Address,
-    login: &Login,
     name: &str,
 ) -> Result<Address, CommandError> {
-    let connection = RedisConnection::open(login, address).await?;
     let mut command = cmd("SENTINEL");
     command.arg("GET-MASTER-ADDR-BY-NAME").arg(name);
-    let reply = run_query(&connection, &command).await?;
+    let reply = run_query(connection, &command).await?;
     let unknown = || {
         CommandError::NotExecuted(format!(
             "the sentinel {address} knows no master `{name}`: check the option `sentinel` of \

@@ -7,6 +7,9 @@ use super::error::CommandError;
 use super::nodes::Topology;
 use crate::Survives;
 
+/// The longest pause after a loss. No holder with a default TTL works for longer.
+const RECENT_START_SECONDS: u64 = 40;
+
 /// The oldest supported major version.
 const MAJOR_MIN: u32 = 7;
 /// Before this version, Redis 7.0 did not sync the old append-only file when it started a new one: a failure of the
@@ -27,6 +30,7 @@ pub(super) struct ServerInfo {
     no_fsync_on_rewrite: Option<String>,
     replicas: u32,
     min_replicas: Option<u32>,
+    uptime_seconds: u64,
 }
 
 impl ServerInfo {
@@ -45,6 +49,9 @@ impl ServerInfo {
             min_replicas: setting(connection, "min-replicas-to-write")
                 .await
                 .and_then(|required_field| required_field.parse().ok()),
+            uptime_seconds: info_field(&connection.info, "uptime_in_seconds")
+                .and_then(|seconds| seconds.parse().ok())
+                .unwrap_or_default(),
         })
     }
 
@@ -65,6 +72,11 @@ impl ServerInfo {
         let is_meant = matches!(topology, Topology::Cluster(_));
         (self.is_cluster && !is_meant)
             .then(|| "the server belongs to a cluster: add `cluster=1` to the URL".into())
+    }
+
+    /// Whether a restart may have lost all locks, whose holders may still work.
+    pub(super) fn may_have_been_emptied(&self) -> bool {
+        self.uptime_seconds < RECENT_START_SECONDS && self.durability_warning().is_some()
     }
 
     /// What acknowledged writes survive, and the settings that weaken that.

@@ -149,8 +149,15 @@ impl<T: Tables> Store for SqlStore<T> {
     }
 
     fn has_failed_over_since(&self, key: &Key, revision: u64) -> bool {
-        // Trimming raises the floor, too, but only by one for each write.
-        self.failover_floor(key).saturating_sub(revision) >= super::COUNTER_JUMP_MIN as u64
+        self.0.tables.has_failed_over_since(partition(key, T::PARTITIONS), revision)
+    }
+
+    fn last_loss(&self) -> Option<u64> {
+        self.0.tables.reports_losses().then(|| self.0.tables.loss_mark().unsigned_abs())
+    }
+
+    async fn find_last_loss(&self) -> Result<(), StoreError> {
+        self.0.tables.read_marks().await
     }
 
     async fn write_above(

@@ -25,6 +25,9 @@ pub(crate) const CHANGES_READ_MAX: usize = 64;
 /// How long changes are kept for watches.
 pub(crate) const CHANGES_AGE_MAX: Duration = Duration::from_secs(3_600);
 
+/// A failover raises the counters by this much at least.
+const COUNTER_JUMP_MIN: i64 = 1 << 24;
+
 /// A conditional write.
 #[derive(Clone, Copy)]
 pub(crate) struct Write<'a> {
@@ -113,6 +116,28 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
     fn low_mark(&self, partition: usize) -> i64 {
         let _ = partition;
         0
+    }
+
+    /// The number to which the last loss of writes has raised the counters; 0: there was none.
+    fn loss_mark(&self) -> i64 {
+        0
+    }
+
+    /// Whether writes of the partition after this revision may have been lost.
+    fn has_failed_over_since(&self, partition: usize, revision: u64) -> bool {
+        let revision = i64::try_from(revision).unwrap_or(i64::MAX);
+        // Tenure 0.7.0 raises the counters without a mark. Trimming raises the low mark only by one for each write.
+        revision < self.loss_mark() || self.low_mark(partition) - revision >= COUNTER_JUMP_MIN
+    }
+
+    /// Whether [`Store::last_loss`](crate::Store::last_loss) reports the mark.
+    fn reports_losses(&self) -> bool {
+        false
+    }
+
+    /// Reads the marks again.
+    async fn read_marks(&self) -> Result<(), StoreError> {
+        Ok(())
     }
 
     /// See [`Store::is_confirmed`](crate::Store::is_confirmed).

@@ -46,6 +46,10 @@ impl Embedded {
             }
         })
     }
+
+    pub(crate) fn paused_database(&self) -> Option<&Database> {
+        self.service.backend().downcast_ref().filter(|it: &&Database| it.is_paused())
+    }
 }
 
 async fn open(url: &StoreUrl, runtime: Arc<dyn Runtime>) -> Result<Database, ConnectError> {

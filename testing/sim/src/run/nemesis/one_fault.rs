@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use super::{RunState, crash, start_server};
+use super::{RunState, crash, lost_writes, start_server};
 use crate::deployment::Deployment;
 use crate::engine::{EngineFactory, Scope};
+use crate::rng::Rng;
 use crate::store::SimStore;
 use crate::wire::{Extent, WireState, Wires};
 
@@ -41,12 +42,28 @@ const LINK_FAULTS: [LinkFault; 5] = [
     LinkFault::Stall,
 ];
 
+impl Fault {
+    fn draw(rng: &mut Rng) -> Self {
+        let on_link = *rng.pick(&LINK_FAULTS);
+        let (storage, clients) = (Fault::Storage(on_link), Fault::Clients(on_link));
+        *rng.pick(&[
+            storage,
+            storage,
+            storage,
+            clients,
+            clients,
+            Fault::ServerStall,
+            Fault::Restart,
+        ])
+    }
+}
+
 pub(super) fn repeat(state: &RunState) {
     let world = state.world.clone();
     let deployment = state.deployment.clone();
     let store = state.store.clone();
     let factory = state.factory.clone();
-    let faults_enabled = state.faults_enabled.clone();
+    let (faults_enabled, drawn) = (state.faults_enabled.clone(), state.drawn.clone());
     if let Some(cluster) = factory.cluster() {
         let round_trip =
             Duration::from_millis(world.with_rng(|rng| *rng.pick(&ROUND_TRIPS_MILLIS)));
@@ -59,24 +76,14 @@ pub(super) fn repeat(state: &RunState) {
             if !*faults_enabled.lock() {
                 return;
             }
-            let fault = world.with_rng(|rng| {
-                let on_link = *rng.pick(&LINK_FAULTS);
-                let storage = Fault::Storage(on_link);
-                let clients = Fault::Clients(on_link);
-                *rng.pick(&[
-                    storage,
-                    storage,
-                    storage,
-                    clients,
-                    clients,
-                    Fault::ServerStall,
-                    Fault::Restart,
-                ])
-            });
+            let fault = world.with_rng(Fault::draw);
             let span = world.with_rng(|rng| rng.span(Duration::ZERO, STALL_MAX * 2).min(STALL_MAX));
             let server = deployment.last_used();
             world.log(|| format!("fault: {fault:?}, span {span:?}, server {server}"));
             match fault {
+                _ if drawn.faults.reports_losses => {
+                    lost_writes::fail_over_once(&deployment, &store, &drawn, span / 2).await;
+                }
                 Fault::Clients(fault) => {
                     world.count("faults between clients and servers");
                     fail_link(&deployment, &deployment.client_wires, fault, span).await;
