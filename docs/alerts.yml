@@ -56,6 +56,12 @@ groups:
         labels: { severity: page }
         annotations:
           summary: "The storage has lost writes ({{ $labels.kind }}): a lock may have had two holders"
+      - alert: TenureGrantsPaused
+        # A pause can begin and end between two scrapes. Then only the restored records show it.
+        expr: max by (job) (max_over_time(tenure_store_paused[1h]) > 0 or increase(tenure_store_restored_total[1h]) > 0)
+        labels: { severity: warn }
+        annotations:
+          summary: "The database may have lost writes: new grants paused while the servers restored locks, but not rows"
       - alert: TenureSlowDisk
         expr: histogram_quantile(0.99, sum by (le, instance) (rate(tenure_log_sync_seconds_bucket[5m]))) > 0.1
         for: 5m

@@ -100,6 +100,19 @@ def test_database_that_may_not_be_compacted(servers: Servers) -> None:
     assert_firing(servers, [samples] * SCRAPES, "TenureCompactionRefused")
 
 
+def test_pause_after_lost_writes(servers: Servers) -> None:
+    servers.start_one(f"--store=sqlite:{servers.directory}/locks.db")
+    # SQLite loses no writes, so the samples are raised here.
+    calm = scrape(servers)
+    paused, restored = (
+        {name: value + name.startswith(metric) for name, value in calm.items()}
+        for metric in ("tenure_store_paused{", "tenure_store_restored_total{")
+    )
+    assert_firing(servers, [calm, paused] + [calm] * SCRAPES, "TenureGrantsPaused")
+    assert_firing(servers, [calm] + [restored] * SCRAPES, "TenureGrantsPaused")
+    assert_firing(servers, [restored] * SCRAPES)
+
+
 def test_node_that_is_down_and_then_a_lost_majority(servers: Servers) -> None:
     leader, follower = servers.start_cluster()
     follower.process.kill()
