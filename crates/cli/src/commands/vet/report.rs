@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn headline_is_the_worst_finding() {
         let mut capabilities = Capabilities {
-            driver: "redis",
+            driver: "memory",
             native_watch: true,
             native_publish: true,
             total_order: true,
