@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use tenure_core::{
     Acquire, Answer, Applied, Batch, Change, Command, Cycle, Deadline, Ended, LeaseRecord, Life,
-    LostReason, Machine, Refusal, SessionEnd, Settled, TicketId, Time, WallTime, limits,
+    LostReason, Machine, Refusal, SessionEnd, Settled, SubmitError, TicketId, Time, WallTime,
+    limits,
 };
 use tenure_runtime::Moment;
 
@@ -14,6 +15,7 @@ use crate::locks::cache::snapshot::RecordSnapshot;
 use crate::locks::several::step::MultiLockStep;
 use crate::locks::stored::content::RecordContent;
 use crate::locks::stored::metadata::RecordMetadata;
+use crate::pause::RECOVERING;
 use crate::sessions::entry::SessionValidity;
 
 /// A queued request whose client is connected to this coordinator.
@@ -266,10 +268,8 @@ fn settle(
     for listener in &input.listeners {
         let ticket = listener.ticket;
         let is_stored = machine.lease_of_waiter(ticket) == listener.lease;
-        // During a pause, the end of its grant may still be restored.
-        if is_stored
-            && machine.is_granted(ticket).is_some_and(|is_granted| !is_granted || input.is_paused)
-        {
+        // During a pause, its grant or the end of its grant may still be restored.
+        if input.is_paused || (is_stored && machine.is_granted(ticket) == Some(false)) {
             continue;
         }
         let granted = is_stored.then(|| machine.collect(ticket)).flatten();
@@ -300,17 +300,22 @@ fn refusal_for(machine: &Machine, listener: &Listener, results: &[(TicketId, Set
     Settled::Refused(Box::new(refusal))
 }
 
-/// Whether an answer may be due only to lost writes. `is_paused`: see [`Machine::pause_grants`].
-pub(crate) fn may_be_wrong(answer: &Answer, is_paused: bool, is_restored: bool) -> bool {
+/// The error in place of an answer that may be due only to lost writes. `is_paused`: see [`Machine::pause_grants`].
+pub(crate) fn doubt(answer: &Answer, is_paused: bool, is_restored: bool) -> Option<SubmitError> {
     match answer {
+        Answer::Refused(refusal) if is_paused && matches!(**refusal, Refusal::Held(_)) => {
+            Some(RECOVERING)
+        }
+        _ if is_restored => None,
         Answer::Refused(refusal) => match &**refusal {
-            Refusal::Held(_) if is_paused => true,
-            Refusal::Lost(lost) if lost.reason != LostReason::Unknown => false,
-            _ => !is_restored,
+            Refusal::Lost(lost) if lost.reason != LostReason::Unknown => None,
+            _ => Some(RECOVERING),
         },
-        Answer::Released(it) if !it.released && !it.cancelled && it.depth == 0 => !is_restored,
-        Answer::JobChanged { is_accepted: false } => !is_restored,
-        _ => false,
+        // The wait has ended, but its grant may be restored. Only a repetition releases that.
+        Answer::Released(it) if !it.released && it.cancelled => Some(SubmitError::Unknown),
+        Answer::Released(it) if !it.released && it.depth == 0 => Some(RECOVERING),
+        Answer::JobChanged { is_accepted: false } => Some(RECOVERING),
+        _ => None,
     }
 }
 

@@ -12,12 +12,9 @@ use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::{Disconnect, LockEntry};
 use crate::locks::worker::CommandBatch;
-use crate::locks::worker::decide::{
-    BatchResult, acquire_of, age_answer, is_sessionless, may_be_wrong,
-};
+use crate::locks::worker::decide::{BatchResult, acquire_of, age_answer, doubt, is_sessionless};
 use crate::locks::worker::outcome::{Outcome, Reply, WaitTarget};
 use crate::options::Scope;
-use crate::pause::RECOVERING;
 
 /// How often a record with waiters is read, even if no change was observed: events may be lost.
 const REREAD_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,9 +45,9 @@ impl Locks {
         for (pending, answer) in batch.pending.into_iter().zip(decision.answers) {
             let ticket = new_ticket(&pending.command, &answer);
             let is_restored = self.context.is_restored_since(pending.received_at);
-            let reply = match may_be_wrong(&answer, decision.is_paused, is_restored) {
-                true => Err(RECOVERING),
-                false => age_answer(answer, passed).ok_or(SubmitError::Unknown),
+            let reply = match doubt(&answer, decision.is_paused, is_restored) {
+                Some(error) => Err(error),
+                None => age_answer(answer, passed).ok_or(SubmitError::Unknown),
             };
             let reply = reply
                 .map(|answer| self.reply(entry, &pending.command, answer, &decision.queued, at));

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use tenure_core::{Answer, Command, SubmitError, TableName, TakeIds, Token, Unready};
+use tenure_core::{
+    Answer, Cancel, Command, RequestId, SubmitError, TableName, TakeIds, Token, Unready,
+};
 use tenure_database::Database;
 use tenure_store::{Found, Key};
 use tenure_test_databases::loopback;
@@ -12,13 +14,22 @@ use tenure_test_databases::proxy::{Flow, Proxy};
 use tenure_test_databases::redis::Redis;
 
 use super::servers::{open_store, real_coordinator};
-use crate::fixture::{caller, lasting, name, release, take, wait_until};
+use crate::fixture::{caller, lasting, name, named, release, take, wait_until};
 use crate::tables::create_row;
+
+const REQUEST: &str = "request-of-the-test-1";
 
 async fn use_lock(coordinator: &Database) -> Token {
     let granted = take(coordinator, lasting("job", Duration::ZERO)).await;
     release(coordinator, &granted).await;
     granted.token()
+}
+
+async fn cancel(coordinator: &Database) -> Result<Answer, SubmitError> {
+    let (names, request) = (vec![name("cancelled")], RequestId::new(REQUEST).unwrap());
+    let cancel =
+        Cancel { caller: caller(), names, session: None, request, attributes: Default::default() };
+    coordinator.submit(Command::Cancel(Box::new(cancel))).await.map(|reply| reply.answer)
 }
 
 async fn take_id(coordinator: &Database) -> u64 {
@@ -50,6 +61,7 @@ async fn check_tokens_rise(
     use_lock(&old).await;
     let lost = use_lock(&old).await;
     let held = take(&old, lasting("held", Duration::ZERO)).await;
+    take(&old, named(lasting("cancelled", Duration::ZERO), REQUEST)).await;
     promote();
     let store = open_store(&url(replica)).await;
     let idle = async || match store.get(&Key::new("locks/idle").unwrap()).await.unwrap() {
@@ -59,6 +71,7 @@ async fn check_tokens_rise(
     let (idle_before, new) = (idle().await, real_coordinator(&store).await);
     let early = new.submit(Command::Acquire(Box::new(lasting("held", Duration::ZERO)))).await;
     assert_eq!(early.err(), Some(SubmitError::Unavailable(Unready::Recovering)));
+    assert_eq!(cancel(&new).await, Err(SubmitError::Unknown));
     proxy.lead_to(Some(loopback(replica)));
     let request = Command::Acquire(Box::new(lasting("job", Duration::ZERO)));
     let mut granted = None;
@@ -75,6 +88,7 @@ async fn check_tokens_rise(
     wait_until(async || old.tables(None, 1).await.is_ok_and(|it| it.tables[0].rows == 1)).await;
     new.await_end_of_pause().await;
     assert_eq!(new.lock(&name("held")).await.unwrap().holders[0].holder.token, held.token());
+    assert!(matches!(cancel(&new).await, Ok(Answer::Released(it)) if it.released));
     assert!(use_lock(&new).await > granted.token());
     assert_eq!([take_id(&new).await, take_id(&new).await], [2_000_002, 2_000_003]);
     assert_eq!(idle().await, idle_before, "a failover does not rewrite every record");
