@@ -434,6 +434,8 @@ impl Machine {
                 Refusal::TimedOut(names().next().map(|name| self.held_by(name)).unwrap_or_default())
             }
             Some(RequestState::Ended(ended, token)) => self.finished(ended, token, names()),
+            // Its earlier ticket was restored, which a repetition finds.
+            Some(RequestState::Ticket(_)) => Refusal::Superseded,
             _ => Refusal::RequestFinished { ended: Ended::Over, token: None, force: None },
         }
     }

@@ -84,8 +84,12 @@ impl RecordState {
         });
         let is_new =
             |it: &&RecordTicket| !it.is_granted() && it.id.0 > remembered.head.tickets_made;
-        let new = self.tickets.iter().filter(is_new).map(|waiter| waiter.converted(times));
-        let tickets = Vec::from_iter(kept.chain(new));
+        let mut tickets = Vec::from_iter(kept);
+        // A client may have repeated its request at a server that did not know it.
+        let new = self.tickets.iter().filter(is_new);
+        let new =
+            Vec::from_iter(new.filter(|it| !tickets.iter().any(|kept| kept.has_request_of(it))));
+        tickets.extend(new.into_iter().map(|waiter| waiter.converted(times)));
         Self::new(self.head.merge(&remembered.head, &tickets, times), tickets)
     }
 
@@ -156,6 +160,11 @@ impl RecordHead {
 }
 
 impl RecordTicket {
+    fn has_request_of(&self, other: &Self) -> bool {
+        let has_key = |key| self.fields().requests.iter().any(|it| it.0 == key);
+        other.fields().requests.iter().any(|it| has_key(it.0))
+    }
+
     /// A remembered ticket with the later deadline. It has a grace period only if no client has shown up in either state.
     fn with_renewals_of(&self, stored: &Self, times: MergeTimes) -> Self {
         let mut merged = self.changed(|ticket| {

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use tenure_core::{
-    Answer, Cancel, Command, RequestId, SubmitError, TableName, TakeIds, Token, Unready,
+    Answer, Cancel, Command, Refusal, RequestId, Settled, SubmitError, TableName, TakeIds, Token,
+    Unready,
 };
 use tenure_database::Database;
 use tenure_store::{Found, Key};
@@ -14,7 +15,9 @@ use tenure_test_databases::proxy::{Flow, Proxy};
 use tenure_test_databases::redis::Redis;
 
 use super::servers::{open_store, real_coordinator};
-use crate::fixture::{caller, lasting, name, named, release, take, wait_until};
+use crate::fixture::{
+    LONG, caller, expect_soon, lasting, name, named, queue, release, take, wait_until,
+};
 use crate::tables::create_row;
 
 const REQUEST: &str = "request-of-the-test-1";
@@ -62,6 +65,8 @@ async fn check_tokens_rise(
     let lost = use_lock(&old).await;
     let held = take(&old, lasting("held", Duration::ZERO)).await;
     take(&old, named(lasting("cancelled", Duration::ZERO), REQUEST)).await;
+    let waiter = named(lasting("held", LONG), REQUEST);
+    let _lost_wait = queue(&old, waiter.clone()).await;
     promote();
     let store = open_store(&url(replica)).await;
     let idle = async || match store.get(&Key::new("locks/idle").unwrap()).await.unwrap() {
@@ -72,6 +77,7 @@ async fn check_tokens_rise(
     let early = new.submit(Command::Acquire(Box::new(lasting("held", Duration::ZERO)))).await;
     assert_eq!(early.err(), Some(SubmitError::Unavailable(Unready::Recovering)));
     assert_eq!(cancel(&new).await, Err(SubmitError::Unknown));
+    let (_, repeated_wait) = queue(&new, waiter).await;
     proxy.lead_to(Some(loopback(replica)));
     let request = Command::Acquire(Box::new(lasting("job", Duration::ZERO)));
     let mut granted = None;
@@ -88,6 +94,8 @@ async fn check_tokens_rise(
     wait_until(async || old.tables(None, 1).await.is_ok_and(|it| it.tables[0].rows == 1)).await;
     new.await_end_of_pause().await;
     assert_eq!(new.lock(&name("held")).await.unwrap().holders[0].holder.token, held.token());
+    assert_eq!(new.lock(&name("held")).await.unwrap().queue_length, 1);
+    assert_eq!(expect_soon(repeated_wait).await, Ok(Settled::Refused(Refusal::Superseded.into())));
     assert!(matches!(cancel(&new).await, Ok(Answer::Released(it)) if it.released));
     assert!(use_lock(&new).await > granted.token());
     assert_eq!([take_id(&new).await, take_id(&new).await], [2_000_002, 2_000_003]);
