@@ -11,6 +11,7 @@ import java.net.UnknownHostException;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.TimeUnit;
 
@@ -25,7 +26,18 @@ final class Hosts extends ProxySelector {
 
     private final Map<String, List<InetAddress>> known = new ConcurrentHashMap<>();
     private final Map<String, Long> lookupStartNanos = new ConcurrentHashMap<>();
+    /** The authorities that get no proxy, whatever the JVM chooses later. */
+    private final Set<String> direct = ConcurrentHashMap.newKeySet();
+
     private volatile long round;
+
+    /** Whether the JVM uses no proxy for this server. If so, that stays, because a request is built before it is routed. */
+    boolean staysDirect(URI uri) {
+        if (proxiesOfJvm(uri).equals(DIRECT)) {
+            direct.add(uri.getAuthority());
+        }
+        return direct.contains(uri.getAuthority());
+    }
 
     /** Each round through the list of servers uses the next IP address of each. */
     void setRound(long round) {
@@ -71,9 +83,9 @@ final class Hosts extends ProxySelector {
         return URI.create(scheme + host + ":" + address.port() + address.path() + path);
     }
 
-    private static List<Proxy> proxiesOfJvm(URI uri) {
+    private List<Proxy> proxiesOfJvm(URI uri) {
         ProxySelector standard = ProxySelector.getDefault();
-        return standard == null ? DIRECT : standard.select(uri);
+        return standard == null || direct.contains(uri.getAuthority()) ? DIRECT : standard.select(uri);
     }
 
     private InetAddress choose(List<InetAddress> ips) {

@@ -143,7 +143,7 @@ final class Transport implements Channel {
         if (headers.stream().noneMatch(header -> header.getKey().equalsIgnoreCase("User-Agent"))) {
             http.header("User-Agent", USER_AGENT);
         }
-        // A proxy can be on another machine. Each request is checked, because the JVM's proxy can change.
+        // A proxy can be on another machine.
         if (!credentials.key().isEmpty() && (!isKeyLocal || isDirect(uri, connections))) {
             http.header("Authorization", "Bearer " + credentials.key());
         }
@@ -162,7 +162,10 @@ final class Transport implements Channel {
     }
 
     private boolean isDirect(URI uri, Connections connections) {
-        ProxySelector proxies = choosesIps ? ProxySelector.getDefault() : connections.proxies();
+        if (choosesIps) {
+            return hosts.staysDirect(uri);
+        }
+        ProxySelector proxies = connections.proxies();
         return proxies == null || proxies.select(uri).equals(Hosts.DIRECT);
     }
 

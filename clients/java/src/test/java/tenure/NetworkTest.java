@@ -93,7 +93,8 @@ final class NetworkTest extends Fixture {
             earlier.acquire("a").close();
 
             ProxySelector.setDefault(proxy);
-            assertKeyIsMissing(earlier);
+            assertEquals(List.of(), earlier.holders("a"));
+            assertKeyIsMissing(builder("").build());
             Tenure custom = builder("").httpClient(HttpClient.newBuilder()).build();
             // An HttpClient keeps the default that it was built with.
             ProxySelector.setDefault(null);
