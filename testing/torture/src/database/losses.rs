@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use tenure_test_databases::redis::{MASTER, Redis};
 use tenure_test_databases::wait_until;
 
 use super::{Database, Members};
@@ -41,7 +42,13 @@ impl Database {
             }
             Members::Redis(group) if !group.sentinels.is_empty() => {
                 group.servers[0].server.kill()?;
-                wait_until("a new master", FAILOVER_MAX, || self.members()[1].leads())?;
+                let port = group.servers[1].port.to_string();
+                // A server that starts asks only the fastest Sentinel, and exits if the master that it names is down.
+                let knows = |sentinel: &Redis| {
+                    let master = sentinel.ask(&["SENTINEL", "get-master-addr-by-name", MASTER]);
+                    master.is_ok_and(|it| it.contains(&port))
+                };
+                wait_until("a new master", FAILOVER_MAX, || group.sentinels.iter().all(knows))?;
             }
             _ => {
                 self.kill()?;
