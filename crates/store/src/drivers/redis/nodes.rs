@@ -132,7 +132,7 @@ impl Nodes {
         }
     }
 
-    pub(super) async fn look_up_masters(&self) -> Result<Arc<[Address]>, CommandError> {
+    async fn look_up_masters(&self) -> Result<Arc<[Address]>, CommandError> {
         let masters: Arc<[Address]> = match &self.topology {
             Topology::Single(address) => HashTag::all().map(|_| address.clone()).collect(),
             Topology::Sentinels { addresses, login, name } => {

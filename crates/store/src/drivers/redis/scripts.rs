@@ -16,10 +16,12 @@ use super::hash_tags::HashTag;
 /// additional memory, and without them every holder would lose its lock.
 const ALLOW_FULL: &str = "#!lua flags=allow-oom";
 /// Reads the metadata, and the replication id. That also changes when a server becomes a master again without a restart.
+/// A search with a pattern would take as long as `INFO` itself.
 const READ_NOTES: &str = r"
 local notes = redis.call('HMGET', KEYS[1], 'run', 'floor', 'replid', 'format', 'loss')
 local replication = redis.call('INFO', 'replication')
-local replid = string.match(replication, 'master_replid:(%x+)') or ''";
+local _, before = string.find(replication, 'master_replid:', 1, true)
+local replid = before and string.sub(replication, before + 1, before + 40) or ''";
 
 /// The version of the stored format. Data of other versions is not changed.
 pub(super) const FORMAT: &str = "1";
