@@ -66,7 +66,7 @@ func installAndRun(s *server, commands string, environment ...string) {
 		"GOPROXY=off", "GOFLAGS=-modcacherw -buildvcs=false", "GOMODCACHE="+s.TempDir())
 	script := "go mod init example\n" + commands + "cp \"$SOURCES\"/*.go .\n" + pageBlocks("sh")[2]
 	output := runScript(s.T, s.TempDir(), script+"go run . && go test -vet=off", environment...)
-	expect(s.T, strings.Contains(output, "token 1\n"), true)
+	expect(s.T, regexp.MustCompile(`token \d{16}\n`).MatchString(output), true)
 }
 
 func TestModuleHasTheLicencesOfTheRepository(t *testing.T) {

@@ -1,3 +1,4 @@
+import re
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -30,7 +31,7 @@ def test_tutorial_takes_its_first_lock_after_the_installation(debian: Path) -> N
         machine.run(f"{INSTALL}sudo systemctl stop tenure")
         machine.run(f"touch ~/output; ({serve}) > ~/output 2>&1 &")
         wait_until("the server has started", lambda: "serving at" in machine.run("cat ~/output"))
-        assert machine.run(f"cd ~/tenure-tutorial\n{lock}") == "my turn, with token 1"
+        assert re.fullmatch(r"my turn, with token \d{16}", machine.run(f"cd ~/tenure-tutorial\n{lock}"))
 
 
 def test_first_key_is_only_for_root_and_the_default_address(debian: Path) -> None:

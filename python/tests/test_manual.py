@@ -24,13 +24,13 @@ PAGES = Path(__file__).parents[2] / "docs"
 
 # The output of each example, by its heading.
 PRINTED = {
-    "Do work under a lock": ["settling with token 1"],
+    "Do work under a lock": ["settling with token TOKEN"],
     "Reject a late write": ["True", "True", "False"],
     "Other ways to take a lock": [
-        "sending 42 with token 4",
+        "sending 42 with token TOKEN",
         "syncing acme",
         "writing the report: True",
-        "deploying with token 7",
+        "deploying with token TOKEN",
     ],
     "Elect a leader": ["this program is the leader: http://10.0.0.5:8000"],
     "Tables": ["['p1'] 1"],
@@ -65,8 +65,9 @@ def test_examples_work_as_printed(
     monkeypatch.setattr("signal.signal", lambda *_: None)
     for heading, code in examples("program/python.md").items():
         exec(compile(code.replace("/var/lib/app", str(tmp_path)), heading, "exec"), names)
-        assert capsys.readouterr().out.splitlines() == PRINTED.get(heading, []), heading
-    assert names["db"].execute("SELECT total, token FROM invoice").fetchall() == [(995, 3)]
+        printed = re.sub(r"\d{16}", "TOKEN", capsys.readouterr().out)
+        assert printed.splitlines() == PRINTED.get(heading, []), heading
+    assert names["db"].execute("SELECT total, token > 1e15 FROM invoice").fetchall() == [(995, True)]
     names["db"].close()
     assert names["report"]() is None
     assert names["jobs"] == []

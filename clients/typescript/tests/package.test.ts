@@ -59,7 +59,7 @@ await install();
 await compileExamples();
 
 test("examples of the page run", async () => {
-  assert.equal(await node("0.mjs"), "settling with token 1\n");
+  assert.match(await node("0.mjs"), /^settling with token \d{16}\n$/);
   assert.match(await node("3.mjs"), /^report for \S+T0[01]:15:00.000Z\n$/);
   await node("5.mjs");
 });

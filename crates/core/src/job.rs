@@ -1,4 +1,4 @@
-//! Scheduled jobs: what is stored of them, their commands and their answers. These are the only rules that read the
+//! Scheduled jobs: what is stored of them, their commands and their answers. These are the only rules that decide by the
 //! date. They contain no calendar: a start brings its [`Period`]. All types are encoded by position.
 
 pub(crate) mod delay_run;
@@ -9,7 +9,6 @@ pub(crate) mod rule;
 mod scheduler;
 mod waiting;
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -198,18 +197,6 @@ pub enum JobState {
 }
 
 impl Job {
-    /// The job as readers see it: a changed interval counts from the last scheduled run. No rule may use this.
-    pub fn with_declared_interval(&self) -> Cow<'_, Self> {
-        let mut job = Cow::Borrowed(self);
-        if let (Schedule::Every(every), Some(last)) =
-            (&self.declared.schedule, self.progress.used[0])
-            && self.progress.done.length().as_millis() != every.as_millis()
-        {
-            job.to_mut().progress.done = Period::of_interval(last.date, *every);
-        }
-        job
-    }
-
     /// Its state at a date.
     pub fn state(&self, now: WallTime) -> JobState {
         match &self.active {

@@ -110,7 +110,10 @@ pub const PAGE_MAX: usize = 1_000;
 pub const LONG_WAIT_MIN: Duration = Duration::from_secs(1);
 /// Locks that a search looks at while writes wait.
 pub const SCANNED_LOCKS_MAX: usize = 500;
-/// Number of bits in a token below its epoch.
+/// Ids that a table leaves out after a failover or restore, because lost writes may have issued them. Ids do not follow the date as
+/// tokens do: users store them in 32 bits.
+pub const IDS_SKIPPED_AFTER_LOSS: u64 = 2_000_000;
+/// An epoch has 2 to the power of this many tokens.
 pub const TOKEN_BITS: u32 = 46;
 /// Upper bound of tokens: JSON readers keep integers below 2⁵³ exact.
 pub const TOKEN_END: u64 = 1 << 53;

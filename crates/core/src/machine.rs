@@ -33,6 +33,7 @@ pub(crate) mod single_record;
 mod snapshot;
 pub(crate) mod state;
 mod tables;
+mod tokens;
 mod transaction;
 mod view;
 mod wait_graph;
@@ -41,11 +42,11 @@ use crate::answer::{Answer, OperatorAction};
 use crate::change::{Action, Applied, Change, LockChange, Settled};
 use crate::command::{Batch, Command};
 use crate::id::{Revision, TicketId, Token, lease_key};
-use crate::limits;
+
 use crate::stored::format::FormatVersion;
 use crate::text::{KeyName, LockName, Reason};
 use crate::time::{Time, WallTime};
-use checks::{RuleResult, invalid};
+use checks::RuleResult;
 use state::extensions::Extensions;
 use state::lock::Lock;
 use state::tables::Tables;
@@ -158,11 +159,6 @@ impl Machine {
         Revision(self.state.revision)
     }
 
-    /// The epoch, the upper part of tokens and cursors.
-    pub fn epoch(&self) -> u64 {
-        self.state.epoch
-    }
-
     /// Whether no client has got a token or stored anything. The Redis port's own row and sessions do not count.
     pub fn is_unused(&self) -> bool {
         (self.state.epoch, self.state.grants) == (0, 0)
@@ -185,25 +181,6 @@ impl Machine {
     pub fn next_deadline(&self) -> Option<Time> {
         let periods_end = Some(self.extensions.periods_end).filter(|end| *end > self.state.now);
         self.index.deadlines.next().into_iter().chain(periods_end).min()
-    }
-
-    fn raise_epoch(&mut self, epoch: u64) -> RuleResult<Answer> {
-        if epoch <= self.state.epoch || epoch > limits::EPOCH_MAX {
-            return Err(invalid("epoch", "must be higher than the last and at most 127"));
-        }
-        self.state.epoch = epoch;
-        self.state.grants = 0;
-        // Revisions, too: a revision that a client knows from before the restore must not match a different
-        // write.
-        self.state.revision = self.state.revision.max(epoch << limits::TOKEN_BITS);
-        self.renew_all();
-        Ok(Answer::Done)
-    }
-
-    /// The next fencing token. It is higher than every earlier token of any lock.
-    fn next_token(&mut self) -> Token {
-        self.state.grants += 1;
-        Token::new((self.state.epoch << limits::TOKEN_BITS) + self.state.grants)
     }
 
     fn next_ticket(&mut self) -> TicketId {

@@ -5,10 +5,12 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tenure_core::{FormatVersion, ReachedLimits, SubmitError, Unready, WallTime, limits};
 use tenure_runtime::{Moment, Runtime};
 use tenure_store::{Found, Key, KeyWrite, Listed, Page, Prefix, Reads, Store, StoreError, Written};
 
+use crate::deleted_tokens::DeletedTokens;
 use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::maintenance_timers::MaintenanceTimers;
@@ -58,6 +60,7 @@ pub(crate) struct Context {
     pub(crate) metrics: Metrics,
     pub(crate) health: Health,
     pub(crate) pause: Pause,
+    pub(crate) deleted_tokens: Mutex<DeletedTokens>,
     /// Random: with a serial number it identifies a write of this coordinator.
     writer: u64,
     last_serial: AtomicU64,
@@ -112,6 +115,7 @@ impl Context {
             injected_bug: settings.injected_bug,
             metrics: Metrics::default(),
             pause: Pause::default(),
+            deleted_tokens: Mutex::default(),
             last_serial: AtomicU64::new(0),
             unreachable_since: AtomicU64::new(0),
             reachable_again_at: AtomicU64::new(0),
@@ -124,7 +128,7 @@ impl Context {
         self.runtime.now()
     }
 
-    /// The current date. It is only shown to people; no lock depends on it.
+    /// The current date. No lock depends on it.
     pub(crate) fn wall(&self) -> WallTime {
         WallTime::of(self.runtime.date())
     }
@@ -290,8 +294,8 @@ impl Context {
         again_at != 0 && self.now().since(Moment::from_micros(again_at)) < limits::WAITER_GRACE
     }
 
-    /// Tokens of a lock are above this if no earlier write of its key had a revision above `revision`. One write grants
-    /// fewer than 16 tokens, or the record is not deleted.
+    /// Tokens of a lock are above this if no earlier write of its key had a revision above `revision`. A record with a
+    /// higher token needs more for [its deletion](crate::deleted_tokens).
     pub(crate) fn token_floor(&self, revision: u64) -> u64 {
         let of_revision = revision.saturating_mul(TOKENS_PER_REVISION);
         self.epoch_floor.load(Relaxed).saturating_add(of_revision).min(limits::TOKEN_END)
@@ -302,10 +306,9 @@ impl Context {
         self.epoch_floor.load(Relaxed).saturating_add(order).min(limits::TOKEN_END)
     }
 
-    /// Raises tokens above those of all earlier epochs. Returns whether this changed anything.
-    pub(crate) fn begin_epoch(&self, epoch: u64) -> bool {
-        let floor = epoch << limits::TOKEN_BITS;
-        self.epoch_floor.fetch_max(floor, Relaxed) < floor
+    /// Raises tokens above those of all earlier epochs.
+    pub(crate) fn begin_epoch(&self, epoch: u64) {
+        self.epoch_floor.fetch_max(epoch << limits::TOKEN_BITS, Relaxed);
     }
 
     pub(crate) fn epoch(&self) -> u64 {

@@ -55,6 +55,7 @@ mod conditional_write;
 mod context;
 mod coordinator;
 mod database;
+mod deleted_tokens;
 mod error;
 mod feed;
 mod injected_bug;

@@ -20,8 +20,24 @@ pub(crate) struct MaintenanceTimers {
     pub(crate) rereads: Timers<LockName>,
     /// When to check whether a page is still needed.
     pub(crate) pages: Timers<Key>,
-    /// Records of idle locks, ended sessions and deleted rows. Each is deleted only if it still has this revision.
-    pub(crate) deletions: Timers<RecordName, Revision>,
+    /// Records of idle locks, ended sessions and deleted rows.
+    pub(crate) deletions: Timers<RecordName, Deletion>,
+    /// When to store the [deleted token](crate::deleted_tokens).
+    pub(crate) announcement: Timers<()>,
+}
+
+/// The conditions of a deletion.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Deletion {
+    pub(crate) revision: Revision,
+    /// What the deleted token must have reached.
+    pub(crate) token: u64,
+}
+
+impl From<Revision> for Deletion {
+    fn from(revision: Revision) -> Self {
+        Deletion { revision, token: 0 }
+    }
 }
 
 /// A lock is named without its key, because a server keeps the names of all idle locks anyway.
@@ -57,17 +73,25 @@ impl MaintenanceTimers {
     pub(crate) fn schedule_deletion(
         &self,
         record: impl Into<RecordName>,
-        revision: Revision,
+        deletion: impl Into<Deletion>,
         at: Moment,
     ) {
+        let deletion = deletion.into();
         self.deletions.update(record.into(), |timer| {
-            timer.filter(|(_, known)| *known == revision).or(Some((at, revision)))
+            timer.filter(|(_, known)| known.revision == deletion.revision).or(Some((at, deletion)))
         });
+    }
+
+    /// Does not postpone an announcement.
+    pub(crate) fn schedule_announcement(&self, at: Moment) {
+        self.announcement
+            .update((), |timer| Some((timer.map_or(at, |(known, ())| known.min(at)), ())));
     }
 
     /// Keeps the deletion of a revision above `order`.
     pub(crate) fn cancel_deletion(&self, record: impl Into<RecordName>, order: u64) {
-        self.deletions
-            .update(record.into(), |timer| timer.filter(|(_, known)| known.order() > order));
+        self.deletions.update(record.into(), |timer| {
+            timer.filter(|(_, known)| known.revision.order() > order)
+        });
     }
 }

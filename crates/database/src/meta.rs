@@ -1,12 +1,12 @@
-//! The record with the format version and the epoch of a database. Both only rise.
+//! The record with the format version, the epoch and the [deleted token](crate::deleted_tokens) of a database. All only rise.
 
 use bytes::Bytes;
-use tenure_core::{FormatVersion, SubmitError};
+use tenure_core::{FormatVersion, SubmitError, Unready};
 use tenure_store::{Expected, Found, Key, StoreError, Written};
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
-use crate::error::OpenError;
-use crate::pause::RECOVERING;
+use crate::error::{CallError, OpenError};
+use crate::pause::{RECOVERING, Stage};
 use crate::record::{BASE_FORMAT, BadRecord, decode, encode_in, format_of};
 use crate::scheduler::{Flow, Flows};
 
@@ -20,17 +20,24 @@ pub(crate) fn meta_key() -> Key {
 pub(crate) struct Meta {
     pub(crate) format: FormatVersion,
     pub(crate) epoch: u64,
+    /// Left out of the record while it is 0.
+    pub(crate) deleted_token: u64,
 }
 
 impl Meta {
     pub(crate) fn encode(&self) -> Bytes {
-        encode_in(self.format, &self.epoch)
+        match self.deleted_token {
+            0 => encode_in(self.format, &self.epoch),
+            token => encode_in(self.format, &(self.epoch, token)),
+        }
     }
 
     /// The record that a read has found, and the condition for replacing it.
     pub(crate) fn of(found: Found) -> Result<(Option<Self>, Expected), BadRecord> {
         let Found::Row(row) = found else { return Ok((None, Expected::Absent)) };
-        let meta = Meta { format: format_of(&row.value)?, epoch: decode(&row.value)? };
+        let (epoch, deleted_token) =
+            decode(&row.value).or_else(|_| decode(&row.value).map(|epoch| (epoch, 0)))?;
+        let meta = Meta { format: format_of(&row.value)?, epoch, deleted_token };
         Ok((Some(meta), Expected::Revision(row.revision)))
     }
 
@@ -44,7 +51,17 @@ impl Meta {
             // The programs of this version do not read the record again, so a raise would not stop them.
             (Some(Meta { format: BASE_FORMAT, .. }), None) => Err(OpenError::OlderFormat),
             (Some(meta), to) => Ok(Meta { format: meta.format.max(to.unwrap_or(lowest)), ..meta }),
-            (None, to) => Ok(Meta { format: to.unwrap_or(FormatVersion::LATEST), epoch: 0 }),
+            (None, to) => {
+                Ok(Meta { format: to.unwrap_or(FormatVersion::LATEST), epoch: 0, deleted_token: 0 })
+            }
+        }
+    }
+
+    fn merged(self, other: Self) -> Self {
+        Meta {
+            format: self.format.max(other.format),
+            epoch: self.epoch.max(other.epoch),
+            deleted_token: self.deleted_token.max(other.deleted_token),
         }
     }
 }
@@ -65,6 +82,10 @@ impl Context {
                 log_start(stored, meta, setting);
                 self.raise_format(meta.format);
                 self.begin_epoch(meta.epoch);
+                // Only a write proves that a read was not stale.
+                if !self.reads_may_be_stale {
+                    self.deleted_tokens.lock().observe(meta.deleted_token, started_at);
+                }
                 if setting.is_some()
                     && let Err(error) = self.store.upgrade_layout().await
                 {
@@ -84,25 +105,56 @@ impl Context {
         }
     }
 
+    /// The record as this coordinator wants it.
+    pub(crate) fn known_meta(&self) -> Meta {
+        let deleted_token = self.deleted_tokens.lock().wanted();
+        Meta { format: self.format(), epoch: self.epoch(), deleted_token }
+    }
+
+    /// Raises the record and what this coordinator knows of it to the higher of both. Returns false after a conflict.
+    pub(crate) async fn merge_meta(&self, flows: &Flows) -> Result<bool, CallError> {
+        let (key, read_at) = (&meta_key(), self.now());
+        let found = self.get(flows, key).await?;
+        let (stored, expected) =
+            Meta::of(found).map_err(|error| unreadable_record(error.at(key)))?;
+        let known = self.known_meta();
+        let meta = stored.map_or(known, |stored| stored.merged(known));
+        if (stored != Some(meta) || self.reads_may_be_stale)
+            && self.write_once(flows, key, Some(meta.encode()), expected).await?
+                == Written::Conflict
+        {
+            return Ok(false);
+        }
+        if self.raise_format(meta.format) {
+            log_raise(meta.format);
+        }
+        self.begin_epoch(meta.epoch);
+        self.deleted_tokens.lock().observe(meta.deleted_token, read_at);
+        Ok(true)
+    }
+
     /// Raises the record again if the database has lost a raise.
     pub(crate) async fn restore_meta(&self, flows: &Flows) -> Result<(), SubmitError> {
-        let key = &meta_key();
-        let found = self.get(flows, key).await.map_err(read_error)?;
-        let (stored, expected) =
-            Meta::of(found).map_err(|error| read_error(unreadable_record(error.at(key))))?;
-        let known = Meta { format: self.format(), epoch: self.epoch() };
-        let Meta { format, epoch } = stored.unwrap_or(known);
-        let meta = Meta { format: format.max(known.format), epoch: epoch.max(known.epoch) };
-        if stored == Some(meta) {
-            return Ok(());
-        }
-        match self
-            .write_once(flows, key, Some(meta.encode()), expected)
-            .await
-            .map_err(read_error)?
-        {
-            Written::At(_) => Ok(()),
-            Written::Conflict => Err(RECOVERING),
+        self.merge_meta(flows).await.map_err(read_error)?.then_some(()).ok_or(RECOVERING)
+    }
+
+    /// Tokens of deleted records are at most this, or at most [what their revisions give](Self::token_floor).
+    pub(crate) async fn deleted_token(&self, flows: &Flows) -> Result<u64, SubmitError> {
+        let started_at = self.now();
+        loop {
+            let current = self.deleted_tokens.lock().current(self.now());
+            // Other servers raise it while they restore. After another loss, the caller's write conflicts.
+            let is_final = |at| self.is_restored_since(at) || self.stage() == Stage::Restoring;
+            if let Some((token, _)) = current.filter(|(_, read_at)| is_final(*read_at)) {
+                return Ok(token);
+            }
+            match Box::pin(self.merge_meta(flows)).await {
+                Ok(false) if self.has_tried_enough(started_at) => {
+                    return Err(SubmitError::Unavailable(Unready::Overloaded));
+                }
+                Ok(_) => {}
+                Err(error) => self.pause_after(error, started_at).await?,
+            }
         }
     }
 

@@ -4,9 +4,10 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
-use tenure_core::{Answer, Batch, Command, Machine, Stats, limits};
+use tenure_core::{Answer, Batch, Command, Machine, Stats, WallTime, limits};
 
 use crate::disk::{Directory, Disk};
 use crate::envelope::{Kind, Unreadable};
@@ -66,6 +67,8 @@ pub struct Restored {
     pub epoch: u64,
     /// What it contains.
     pub stats: Stats,
+    /// Whether its tokens [follow the date](Machine::has_tokens_of). Otherwise the next restore must be given a higher epoch.
+    pub has_dated_tokens: bool,
     /// Whether the backup is that of a log that [no client had used](Machine::is_unused).
     pub is_unused: bool,
 }
@@ -107,7 +110,7 @@ pub enum RestoreError {
     },
     /// The requested epoch is not higher than that of the backup.
     #[error(
-        "the backup has epoch {of}: --epoch must be higher than that and than every epoch used since, and at most {}",
+        "the backup has epoch {of}: --epoch must be higher than that, and at most {}",
         limits::EPOCH_MAX
     )]
     Epoch {
@@ -120,8 +123,8 @@ pub enum RestoreError {
 }
 
 /// Restores a backup as a new log, in a directory without one: the log of a single node that belongs to no cluster. The
-/// new epoch makes all its tokens, session ids and cursors higher than those of the old log. It defaults to the
-/// backup's epoch + 1. If two backups of one log are restored, the second needs a higher epoch than the first.
+/// date and a new epoch make its tokens, revisions and cursors higher than those of the old log. The epoch defaults to
+/// [`Machine::epoch_after_restore`].
 ///
 /// `file` can also be the directory of a stopped node, such as the last one of a cluster. It is only read.
 pub fn restore(file: &Path, dir: &Path, epoch: Option<u64>) -> Result<Restored, RestoreError> {
@@ -144,11 +147,18 @@ fn create_log(
     dir: &Path,
     epoch: Option<u64>,
 ) -> Result<Restored, RestoreError> {
-    let is_unused = machine.is_unused();
+    let (is_unused, date) = (machine.is_unused(), WallTime::of(SystemTime::now()));
+    let epoch = epoch.unwrap_or(machine.epoch_after_restore(date));
     raise_epoch(&mut machine, epoch)?;
+    machine.skip_lost_numbers(date);
     write_log(Arc::new(Directory::open(dir)?), dir, &machine)?;
     sync_name(dir).map_err(|error| OpenError::Io { what: "sync", path: dir.into(), error })?;
-    Ok(Restored { epoch: machine.epoch(), stats: machine.stats(), is_unused })
+    Ok(Restored {
+        epoch,
+        stats: machine.stats(),
+        has_dated_tokens: machine.has_tokens_of(date),
+        is_unused,
+    })
 }
 
 fn state_in(file: &Path, bytes: &[u8]) -> Result<Machine, RestoreError> {
@@ -185,9 +195,8 @@ fn decode<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a [u8], RestoreError> {
     }
 }
 
-fn raise_epoch(machine: &mut Machine, epoch: Option<u64>) -> Result<(), RestoreError> {
+fn raise_epoch(machine: &mut Machine, epoch: u64) -> Result<(), RestoreError> {
     let of = machine.epoch();
-    let epoch = epoch.unwrap_or(of + 1);
     // With the date of the backup, from which the expiry of its API keys counts.
     let commands = vec![Command::RaiseEpoch { epoch }];
     let applied = machine.apply(&Batch { now: machine.now(), wall: machine.wall(), commands });

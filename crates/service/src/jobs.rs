@@ -5,7 +5,7 @@ pub(crate) mod continuation;
 pub(crate) mod detail;
 mod dialect;
 mod messages;
-pub(crate) mod new_interval;
+
 pub(crate) mod scheduler;
 pub(crate) mod signals;
 pub(crate) mod start;

@@ -139,7 +139,7 @@ impl RunState {
     fn prepare(&self) {
         let behind = u64::try_from(self.faults.stale_by.as_micros()).expect("a span of a run");
         self.checker.expect_reads_behind(behind);
-        if self.drawn.upgrade.is_some() {
+        if self.drawn.has_oldest_format {
             self.factory.set_format(FormatVersion::OLDEST_WRITTEN);
         }
         if let Some(founder) = self.drawn.founder {

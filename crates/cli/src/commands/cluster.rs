@@ -28,9 +28,9 @@ pub(crate) enum ClusterCommand {
     Backup(backup::Destination),
     /// Create a data directory from a backup, for a single server or for node 1 of a cluster
     ///
-    /// Start `tenure serve --data DIR` on it, alone or as the first node of a cluster. Tokens, sessions and cursors
-    /// start above those of earlier epochs. Grants and writes after the backup are lost, so first stop all programs
-    /// that still work under such a grant. Needs no running server.
+    /// Start `tenure serve --data DIR` on it, alone or as the first node of a cluster. Tokens start above the
+    /// date in microseconds, and so above all earlier ones. Grants and writes after the backup are lost, so first stop all
+    /// programs that still work under such a grant. Needs no running server.
     ///
     /// Exit status: 64 the directory has data, or the epoch is too low; 65 the backup is incomplete, corrupt or of a newer
     /// program, or the node is empty; 66 the directory is in use; 69 the directory cannot be created or written.

@@ -204,8 +204,8 @@ pub(crate) struct ServeArgs {
         help_heading = "Advanced"
     )]
     durability: Option<String>,
-    /// Issue higher tokens than all earlier epochs did (1 to 127). Choose a new number after you move to another
-    /// database, restore its backup, or lose all data
+    /// Start tokens above N times 2^46 (1 to 127). Needed only if lost tokens are above the date in microseconds, for
+    /// example because a clock was set back
     #[arg(
         long,
         value_name = "N",

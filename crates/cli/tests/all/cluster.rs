@@ -252,7 +252,7 @@ fn cluster_is_restored_from_a_backup() {
         "{}",
         done.stdout
     );
-    assert!(done.stderr.contains("--epoch 2 or higher"), "{}", done.stderr);
+    assert!(!done.stderr.contains("--epoch"), "{}", done.stderr);
     std::fs::write(home.path().join("data/api-key"), "a-key-for-all-servers-of-a-test").unwrap();
     let one = Server::start_at(&url, home);
     assert_eq!(one.json(&["why", "deploy"])["holders"][0]["token"], held["token"]);

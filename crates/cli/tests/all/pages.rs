@@ -162,7 +162,7 @@ impl Walkthrough {
         if let Some(verb) = command.strip_prefix("systemctl ") {
             return self.signal_servers(verb.trim());
         }
-        let command = self.elsewhere(command, comment);
+        let command = self.elsewhere(&with_holders_token(command), comment);
         self.start(&command, expected);
     }
 
@@ -553,6 +553,17 @@ fn try_sql(example: &Example) {
     }
 }
 
+/// A reader breaks a lock with the token that the reader's own server has shown.
+fn with_holders_token(command: &str) -> String {
+    match Vec::from_iter(command.splitn(6, ' '))[..] {
+        ["tenure", "break", name, "--token", _, rest] => {
+            let token = format!("$(tenure --json why {name} | jq '.holders[0].token')");
+            format!("tenure break {name} --token {token} {rest}")
+        }
+        _ => command.to_owned(),
+    }
+}
+
 #[test]
 fn the_readme_works_as_printed() {
     let left_out =
@@ -560,17 +571,6 @@ fn the_readme_works_as_printed() {
     let mut page = Walkthrough::new();
     page.command("tenure serve", "");
     page.follow("../README.md", &left_out);
-}
-
-#[test]
-fn tokens_rise_above_those_of_etcd_as_printed() {
-    let mut page = Walkthrough::new();
-    // `testing/redis-port` tests the other examples.
-    let mut examples = examples::of_page("program/from-redis.md");
-    examples.retain(|example| example.text.contains("--epoch"));
-    page.follow_all(&examples, &[]);
-    page.command("tenure lock deploy -- printenv TENURE_TOKEN", "");
-    assert!(page.last.1.trim().parse::<u64>().unwrap() > 1_000_000_000_000);
 }
 
 #[test]
@@ -671,7 +671,8 @@ fn locks_move_to_another_database_as_printed() {
     let busy = page.home.path().join(BUSY);
     std::fs::write(&busy, "").unwrap();
     let (_, examples) = operation();
-    let changed = examples.iter().position(|one| one.text.contains("serve --epoch")).unwrap();
+    let changed =
+        examples.iter().position(|one| one.text.contains("TENURE_STORE=postgres")).unwrap();
     page.follow_all(&examples[..changed], &[VET]);
     std::fs::remove_file(busy).unwrap();
     page.await_end_of_servers();
@@ -722,8 +723,6 @@ fn a_cluster_is_operated_as_printed() {
     page.follow_all(&examples::of_page("operate/upgrading.md")[..2], &[]);
     page.follow_all(&examples[restarted..=restarted], &[]);
     page.command("tenure table get ports p1", "");
-    page.command("tenure lock new -- printenv TENURE_TOKEN", "");
-    assert_eq!(page.last.1.trim().parse::<u64>().unwrap() >> 46, 2, "the epoch");
 }
 
 #[test]

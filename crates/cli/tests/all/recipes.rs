@@ -282,6 +282,12 @@ fn pipelines_keep_their_own_environments() {
     });
 }
 
+/// A recipe with the token of the lock's holder in place of the printed one.
+fn with_token(recipe: &str, server: &Server, lock: &str) -> String {
+    let printed = recipe.split(' ').skip_while(|word| *word != "--token").nth(1).unwrap();
+    recipe.replace(printed, &server.json(&["why", lock])["holders"][0]["token"].to_string())
+}
+
 #[test]
 fn broken_environment_is_out_of_service_until_its_repair() {
     let [job, repaired] = ["./check-environment.sh", "repaired"].map(ci_recipe);
@@ -295,7 +301,7 @@ fn broken_environment_is_out_of_service_until_its_repair() {
     assert!(output().starts_with("running staging/2"));
     assert_eq!(holders(&server, "staging/2"), 0);
     runner.run("rmdir staging/1");
-    runner.run(&repaired);
+    runner.run(&with_token(&repaired, &server, "staging/1"));
     assert!(output().starts_with("running staging/1"));
 }
 
@@ -310,6 +316,7 @@ fn stuck_lock_is_broken_only_once() {
         assert!(done.code == 64 && done.stderr.contains("tenure break"), "{}", done.stderr);
     }
     next.run_twice(&look);
+    let free = with_token(&free, &server, "deploy/production");
     next.run(&free);
     next.run(&begin);
     assert_ne!(run(&mut next.shell(&free)).code, 0);
@@ -361,7 +368,7 @@ fn secrets_outlast_a_second_run() {
     }
 }
 
-/// Another restore would issue the tokens of the same epoch again.
+/// Another restore would undo all changes since the first.
 #[test]
 fn repeated_restore_changes_nothing() {
     let server = Server::start();

@@ -10,6 +10,7 @@ use super::{
 use crate::answer::{Granted, Holder};
 use crate::id::{SessionId, Token};
 use crate::limits;
+use crate::stored::format::FormatVersion;
 use crate::text::Note;
 use crate::time::{Time, WallTime};
 
@@ -117,7 +118,16 @@ impl Job {
     }
 
     /// Stores the schedule of a start. A change causes one warning; machines that disagree get one with each start.
-    pub(crate) fn declare(&mut self, attempt: &Attempt<'_>) -> Option<Warning> {
+    pub(crate) fn declare(
+        &mut self,
+        attempt: &Attempt<'_>,
+        format: FormatVersion,
+    ) -> Option<Warning> {
+        if let (Schedule::Every(every), Some(_)) = (&attempt.start.schedule, attempt.start.terms)
+            && format >= FormatVersion::NEW_INTERVALS
+        {
+            self.progress.set_interval(*every);
+        }
         self.settings.overdue_after = attempt.terms().overdue_after;
         let before = std::mem::replace(&mut self.declared, attempt.declaration());
         if before.schedule == self.declared.schedule {
@@ -324,6 +334,14 @@ impl Job {
 }
 
 impl JobProgress {
+    /// Lets an interval count from the last scheduled run, whatever the schedule of that run was.
+    fn set_interval(&mut self, every: Duration) {
+        for used in self.used.iter_mut().flatten() {
+            used.period = Period::of_interval(used.date, every);
+        }
+        self.done = self.used[0].map_or(self.done, |last| last.period);
+    }
+
     /// The end of the last period with a run, if there is a gap between that and `period`.
     fn due_since(&self, period: &Period) -> Option<WallTime> {
         let known = self.used.iter().flatten().map(|used| used.period).chain([self.done]);

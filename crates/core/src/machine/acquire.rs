@@ -21,9 +21,6 @@ use crate::limits;
 use crate::text::{KeyName, LockName};
 use crate::time::Time;
 
-/// Tokens that stay unused at the end of an epoch. No batch grants this many locks.
-const TOKENS_RESERVED: u64 = 1 << 30;
-
 impl Machine {
     pub(super) fn acquire(&mut self, request: &Acquire) -> RuleResult<Answer> {
         let parent = self.parent_of(request);
@@ -308,19 +305,6 @@ impl Machine {
         };
         if request.wants.iter().any(full) {
             return refuse(limit("queue", queue_max as u64));
-        }
-        Ok(())
-    }
-
-    /// Checks that a token is left after this many more.
-    pub(super) fn check_tokens(&self, more: u64) -> RuleResult<()> {
-        let tokens_end = if self.mode == Mode::SingleRecord {
-            limits::TOKEN_END
-        } else {
-            1 << limits::TOKEN_BITS
-        };
-        if self.state.grants + more + TOKENS_RESERVED >= tokens_end {
-            return refuse(limit("tokens", tokens_end));
         }
         Ok(())
     }

@@ -82,7 +82,7 @@ impl Machine {
             self.adopt_last_run(name, &mut job);
         }
         let declares = is_explicit || delay_run::declares_schedule(&job);
-        let changed = if declares { job.declare(&attempt) } else { None };
+        let changed = if declares { job.declare(&attempt, self.format) } else { None };
         let warning = job.check_date(&attempt).or(changed);
         let granted_place = place.filter(|id| self.ticket(*id).is_granted());
         let is_free = granted_place.is_some()

@@ -42,7 +42,7 @@ pub(crate) struct State {
     pub(super) now: Time,
     pub(super) wall: WallTime,
     pub(super) epoch: u64,
-    /// Number of grants in this epoch: the lower part of the next token.
+    /// How far the last token is above the beginning of the epoch.
     pub(super) grants: u64,
     pub(super) revision: u64,
     pub(super) tickets_made: u64,

@@ -40,6 +40,10 @@ impl FormatVersion {
     pub const DATED_DELAYS: Self = FormatVersion(10);
     /// Adds the dates by which API keys expire.
     pub const KEY_DATES: Self = FormatVersion(11);
+    /// Tokens are above the date in microseconds.
+    pub const DATED_TOKENS: Self = FormatVersion(11);
+    /// A job's new interval counts from its last scheduled run.
+    pub const NEW_INTERVALS: Self = FormatVersion(11);
     /// The highest version that this program knows.
     pub const LATEST: Self = Self::KEY_DATES;
     /// The version that the last release writes. Data of a lower version is raised to it before a client's command is executed.

@@ -13,7 +13,7 @@
 //! | 9 | [`can_hand_over`](crate::Amend::can_hand_over), [`receipt`](crate::Release::receipt), details without [`Attributes::redis_value`] | receipts | no limit applies to the Redis port's own row and sessions |
 //! | 9 | [`Attributes::is_of_once`], [`JobAction::Forget`], [`if_token`](crate::Convert::if_token) | | |
 //! | 10 | [`Command::Transaction`], [`Attributes::opens_at`] | | |
-//! | 11 | | the dates of API keys | |
+//! | 11 | | the dates of API keys | tokens follow the date; a job's new interval counts from its last run |
 
 use super::format::FormatVersion;
 use crate::attributes::Attributes;

@@ -440,6 +440,10 @@ impl Naive {
     }
 
     fn next_token(&mut self) -> Token {
+        let micros = self.date.0.saturating_mul(1_000);
+        if self.format.get() >= 11 && micros < 1 << 52 {
+            self.tokens = self.tokens.max(micros);
+        }
         self.tokens += 1;
         Token::new(self.tokens)
     }

@@ -225,26 +225,19 @@ impl Coordinator {
             let found = self.context.get(&Flow::API_KEYS.into(), key).await.map_err(read_error)?;
             let (stored, expected) =
                 Meta::of(found).map_err(|error| read_error(unreadable_record(error.at(key))))?;
-            let known = stored.unwrap_or(Meta { format: self.context.format(), epoch: 0 });
+            let known = stored.unwrap_or_else(|| self.context.known_meta());
             // Another server may have raised it since this one started.
-            self.continue_in_epoch(known.epoch);
+            self.context.begin_epoch(known.epoch);
             if epoch <= known.epoch || epoch > limits::EPOCH_MAX {
                 let why = "must be higher than the last and at most 127";
                 return Ok(refused(Refusal::Invalid { field: "epoch", why }));
             }
             if self.try_write(key, Some(Meta { epoch, ..known }.encode()), expected).await? {
-                self.continue_in_epoch(epoch);
+                self.context.begin_epoch(epoch);
                 return Ok(Answer::Done);
             }
         }
         Err(SubmitError::Unavailable(Unready::Overloaded))
-    }
-
-    fn continue_in_epoch(&self, epoch: u64) {
-        if self.context.begin_epoch(epoch) {
-            // The cached records are of the previous epoch.
-            self.locks.known_entries().iter().for_each(|entry| entry.state.lock().invalidate());
-        }
     }
 }
 

@@ -4,10 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use tenure_store::{Expected, Key, Revision, Written};
+use tenure_store::{Expected, Key, Written};
 
 use crate::coordinator::Coordinator;
 use crate::locks::stored::record::lock_of;
+use crate::maintenance_timers::Deletion;
 use crate::scheduler::Flow;
 
 const ROUND_DELAY: Duration = Duration::from_millis(100);
@@ -41,6 +42,7 @@ impl Coordinator {
                 () = maintenance.rereads.wait(runtime) => {}
                 () = maintenance.pages.wait(runtime) => {}
                 () = maintenance.deletions.wait(runtime) => {}
+                () = maintenance.announcement.wait(runtime) => {}
             }
             let scheduled = maintenance.deletions.count();
             for subject in maintenance.checkpoints.take_due(runtime.now(), ROUND_CHECKPOINTS_MAX) {
@@ -56,12 +58,24 @@ impl Coordinator {
                     self.context.schedule_page_check(&key);
                 }
             }
+            self.announce_deletions_if_due().await;
             let (tried, deleted) = self.delete_due_records(added).await;
             let is_in_vain = 4 * deleted < 3 * tried;
             runtime
                 .sleep(if is_in_vain { self.context.jitter(BACKOFF_DELAY) } else { ROUND_DELAY })
                 .await;
             added = (maintenance.deletions.count() + deleted).saturating_sub(scheduled);
+        }
+    }
+
+    async fn announce_deletions_if_due(&self) {
+        let (context, maintenance) = (&self.context, &self.context.maintenance);
+        if maintenance.announcement.take_due(context.now(), 1).is_empty() {
+            return;
+        }
+        match context.merge_meta(&Flow::MAINTENANCE.into()).await {
+            Ok(true) => context.deleted_tokens.lock().announce(context.now()),
+            Ok(false) | Err(_) => maintenance.schedule_announcement(context.now() + RETRY_DELAY),
         }
     }
 
@@ -77,14 +91,17 @@ impl Coordinator {
         });
         let deletions = due
             .take(count)
-            .map(|(record, revision)| self.delete_record(record.into_key(), revision));
+            .map(|(record, deletion)| self.delete_record(record.into_key(), deletion));
         // A single deletion would lock a counter for a whole commit.
         let at_once = at_once.max(self.context.batch_keys_max);
         let results: Vec<bool> = stream::iter(deletions).buffer_unordered(at_once).collect().await;
         (results.len(), results.iter().filter(|is_deleted| **is_deleted).count())
     }
 
-    async fn delete_record(&self, key: Key, revision: Revision) -> bool {
+    async fn delete_record(&self, key: Key, Deletion { revision, token }: Deletion) -> bool {
+        if !self.context.deleted_tokens.lock().permits_deletion(token, self.context.now()) {
+            return false;
+        }
         let flows = &Flow::MAINTENANCE.into();
         let expected = Expected::Revision(revision);
         let Ok(written) = self.context.write_once(flows, &key, None, expected).await else {

@@ -20,7 +20,7 @@ use futures::future::join_all;
 use tenure_core::job::JobAction;
 use tenure_core::{
     Acquire, Answer, Command, DeniedBy, Life, LockName, RecordCycle, RecordState, RecordTicket,
-    Refusal, SessionHandle, SessionId, Settled, SubmitError, Target, TicketId, Unready,
+    Refusal, SessionHandle, SessionId, Settled, SubmitError, Target, TicketId, Token, Unready,
     cycle_in_records, limits,
 };
 use tenure_runtime::Moment;
@@ -282,14 +282,17 @@ impl Locks {
     ) -> Result<(RecordSnapshot, bool), SubmitError> {
         let snapshot = self.snapshot(flows, entry, batch.fresh_from).await?;
         let mut snapshot = self.above_lost_writes(&entry.name, snapshot);
-        snapshot.format = self.context.format();
-        let is_paused = self.context.is_paused();
+        let (state, is_paused) = (&mut snapshot.content.state, self.context.is_paused());
+        let may_lack_grants =
+            state.progress().token == Token::default() || self.context.last_loss() > 0;
         if is_paused {
-            snapshot
-                .content
-                .state
-                .skip_ticket_ids(self.context.store.failover_floor(&lock_key(&entry.name)));
+            state.skip_ticket_ids(self.context.store.failover_floor(&lock_key(&entry.name)));
+        } else if may_lack_grants && !self.context.has(InjectedBug::ForgetsTokens) {
+            state.raise_floor(self.context.deleted_token(flows).await?);
         }
+        // The epoch may have risen since the record was read.
+        state.raise_floor(self.context.token_floor(0));
+        snapshot.format = self.context.format();
         Ok((snapshot, is_paused))
     }
 

@@ -1,6 +1,6 @@
 //! Tables: creation, deletion and unique ids.
 
-use tenure_core::{Answer, Refusal, SubmitError, TableName, TakeIds, Unready};
+use tenure_core::{Answer, Refusal, SubmitError, TableName, TakeIds, Unready, limits};
 use tenure_store::{Expected, Found, Key, Prefix};
 
 use crate::answers::refused;
@@ -10,10 +10,6 @@ use crate::injected_bug::InjectedBug;
 use crate::rows::record::{TableRecord, row_of, table_key};
 use crate::rows::{CONFLICT_RETRY_DELAY, Rows};
 use crate::scheduler::Flows;
-
-/// Ids that a table leaves out after a failover, because lost writes may have issued them. Ids do not follow the revisions as
-/// tokens do: users store them in 32 bits.
-const IDS_SKIPPED_AFTER_FAILOVER: u64 = 2_000_000;
 
 impl Rows {
     pub(crate) async fn make_table(
@@ -102,7 +98,7 @@ impl Rows {
         // The floor first: if a failover is noticed after it, the write conflicts.
         let floor = row.revision.order().max(self.context.store.failover_floor(key));
         if self.context.store.has_failed_over_since(key, row.revision.order()) {
-            record.ids.skip(IDS_SKIPPED_AFTER_FAILOVER);
+            record.ids.skip(limits::IDS_SKIPPED_AFTER_LOSS);
         }
         Ok((record, Expected::Revision(row.revision), Some(floor)))
     }

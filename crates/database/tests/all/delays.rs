@@ -5,13 +5,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use tenure_core::{
-    Acquire, Answer, Cancel, Command, Granted, Life, Refusal, RequestId, SubmitError,
+    Acquire, Answer, Cancel, Command, FormatVersion, Granted, Life, Refusal, RequestId, SubmitError,
 };
 use tenure_database::{Database, Scope};
 use tenure_store::{Expected, Found, Key, Store, StoreError};
 
 use crate::faulty_store::{WriteFault, with_write_faults};
 use crate::fixture::*;
+use crate::format_versions::start_with;
 
 async fn holders(coordinator: &Database, lock: &str) -> usize {
     coordinator.lock(&name(lock)).await.unwrap().holders.len()
@@ -194,6 +195,8 @@ async fn numbered_request_that_was_cancelled_before_it_arrived_is_rejected() {
 #[tokio::test(start_paused = true)]
 async fn creation_of_a_record_is_not_retried_for_long() {
     let plain = store();
+    // With a later format, only a server can delete a record safely.
+    drop(start_with(&plain, FormatVersion::OLDEST_WRITTEN).await.unwrap());
     let (cut_off, cut) = slow(&plain, |cut| {
         let error = (!cut.is_zero()).then(|| StoreError::Unknown("cut".into()));
         WriteFault { error, ..WriteFault::default() }

@@ -37,5 +37,6 @@ mod shortening;
 mod stale_reads;
 mod subscriptions;
 mod tables;
+mod tokens;
 mod unconfirmed_writes;
 mod write_counts;

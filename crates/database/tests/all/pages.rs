@@ -40,7 +40,7 @@ impl Clients {
             matches!(release(coordinator, &self.holder).await, Answer::Released(it) if it.released)
         );
         let next = granted(self.waiters.pop_front().unwrap()).await;
-        assert_eq!(next.locks[0].token.get(), self.holder.locks[0].token.get() + 1);
+        assert!(next.token() > self.holder.token());
         self.holder = next;
     }
 

@@ -41,7 +41,7 @@ async fn restored_log_keeps_the_locks_and_issues_higher_tokens() {
     new.submit(release(1)).await.unwrap();
     let settled = waiter.outcome.unwrap().await.unwrap();
     let Settled::Granted(grant) = settled else { panic!("{settled:?}") };
-    assert!(grant.token() > later && grant.token().get() >> limits::TOKEN_BITS == 1);
+    assert!(grant.token() > later);
     let event = new.changes(Some(cursor)).next().await;
     assert!(matches!(event, Event::Resync(_)), "{event:?}");
     assert!(new.changes(Some(Cursor::OLDEST)).next().await != Event::Stopping);
@@ -50,6 +50,25 @@ async fn restored_log_keeps_the_locks_and_issues_higher_tokens() {
     let again = open(&dir.path().join("new")).await;
     assert_eq!(again.read(|machine| (machine.epoch(), machine.grants().len())).await, Ok((1, 1)));
     again.stop().await;
+}
+
+#[tokio::test]
+async fn second_restore_of_a_backup_repeats_no_token_or_revision() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = open(&dir.path().join("old")).await;
+    granted(submit(&old, acquire("first", 1)).await);
+    let file = back_up(&old, dir.path()).await;
+    old.stop().await;
+    let mut last = None;
+    for copy in ["one", "other"] {
+        restore(&file, &dir.path().join(copy), None).unwrap();
+        let log = open(&dir.path().join(copy)).await;
+        let token = granted(submit(&log, acquire("deploy", 2)).await).token();
+        let revision = log.read(|machine| machine.revision()).await.unwrap();
+        assert!(last.is_none_or(|last: (_, _)| token > last.0 && revision > last.1), "{last:?}");
+        last = Some((token, revision));
+        log.stop().await;
+    }
 }
 
 #[tokio::test]

@@ -68,12 +68,12 @@ async fn all_nodes_have_the_same_state() {
 async fn release_at_one_node_grants_the_lock_to_a_waiter_at_another() {
     let _clock = PausedClock::install();
     let nodes = Nodes::start(3).await;
-    granted(submit(nodes.log(1), acquire("deploy", 1)).await);
+    let first = granted(submit(nodes.log(1), acquire("deploy", 1)).await);
     let waiter = submit(nodes.log(2), waiting("deploy", 2)).await;
     assert_eq!(queued(&waiter).position, 1);
     nodes.log(3).submit(release(1)).await.unwrap();
     let settled = waiter.outcome.unwrap().await.unwrap();
-    assert!(matches!(settled, Settled::Granted(grant) if grant.token().get() == 2));
+    assert!(matches!(settled, Settled::Granted(grant) if grant.token() > first.token()));
     nodes.stop().await;
 }
 

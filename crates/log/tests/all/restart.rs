@@ -208,12 +208,11 @@ async fn commands_of_one_call_are_executed_together() {
     ];
     let replies = log.submit_all(both).await.unwrap();
     let answers: Vec<_> = replies.into_iter().map(|reply| reply.answer).collect();
-    assert!(matches!(
-        answers.as_slice(),
-        [Answer::Granted(_), Answer::Released(_), Answer::Granted(_)]
-    ));
+    let [Answer::Granted(_), Answer::Released(_), Answer::Granted(last)] = &answers[..] else {
+        panic!("{answers:?}")
+    };
     let view = log.read(|machine| machine.lock(&name("a"))).await.unwrap();
-    assert_eq!(view.latest_token.map(|token| token.get()), Some(2));
+    assert_eq!(view.latest_token, Some(last.token()));
 }
 
 #[tokio::test]

@@ -11,12 +11,12 @@ use crate::commands::{acquire, granted, name, open, queued, release, session, su
 #[tokio::test]
 async fn released_lock_is_granted_to_the_next_waiter() {
     let log = Log::open(Options::memory()).await.unwrap();
-    granted(submit(&log, acquire("a", 1)).await);
+    let first = granted(submit(&log, acquire("a", 1)).await);
     let reply = submit(&log, waiting("a", 2)).await;
     assert_eq!(queued(&reply).position, 1);
     log.submit(release(1)).await.unwrap();
     let Ok(Settled::Granted(next)) = reply.outcome.unwrap().await else { panic!("not granted") };
-    assert_eq!(next.token().get(), 2);
+    assert!(next.token() > first.token());
 }
 
 #[tokio::test]
@@ -151,8 +151,7 @@ async fn client_that_repeats_its_request_at_once_is_not_skipped() {
     let behind = submit(&log, waiting("a", 3)).await;
     polls.outcome.unwrap().leave(true);
     log.submit(release(1)).await.unwrap();
-    let holder = granted(submit(&log, Acquire { life, ..waiting("a", 2) }).await);
-    assert_eq!(holder.token().get(), 2);
+    granted(submit(&log, Acquire { life, ..waiting("a", 2) }).await);
     drop(behind);
 }
 

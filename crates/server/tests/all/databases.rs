@@ -172,7 +172,7 @@ async fn tokens_of_a_new_epoch_are_higher_than_earlier_ones() {
     let shared = Shared::new();
     let url: StoreUrl = shared.url().parse().unwrap();
     let mut last = 0;
-    for epoch in [None, Some(1), Some(1), None, Some(3)] {
+    for epoch in [None, Some(1), Some(101), Some(101), None, Some(103)] {
         let server = Server::start(|config| {
             (config.store, config.epoch) = (Some(url.clone()), epoch);
         });
@@ -183,9 +183,9 @@ async fn tokens_of_a_new_epoch_are_higher_than_earlier_ones() {
         last = token;
         ok(server.post("/v1/release", json!({"lease": grant["lease"]})).await);
     }
-    let log = Server::start(|config| config.epoch = Some(2)).await;
+    let log = Server::start(|config| config.epoch = Some(102)).await;
     let grant = ok(log.post("/v1/locks/a/acquire", json!({"ttl": 60})).await);
-    assert_eq!(grant["token"].as_u64().unwrap() >> 46, 2);
+    assert_eq!(grant["token"].as_u64().unwrap() >> 46, 102);
 }
 
 #[tokio::test]

@@ -11,7 +11,7 @@ use tenure_core::{LockName, Note, RequestKey, WallTime, limits};
 use super::calendar::{Calendar, stored_zone};
 use super::continuation::Continuation;
 use super::messages;
-use super::new_interval::are_twins;
+
 use super::view::{kind_name, skip_name};
 use crate::{Error, duration_within};
 
@@ -130,8 +130,7 @@ fn warning(
     if is_waiting && !is_first {
         return None;
     }
-    let is_twin = |it: &Warning| matches!(it, Warning::OtherSchedule(other) if are_twins(&other.schedule, &start.schedule));
-    let of_rules = answer.warning.as_ref().filter(|it| !is_twin(it)).map(|warning| {
+    let of_rules = answer.warning.as_ref().map(|warning| {
         let text = messages::warning_text(name, &start.schedule, warning);
         let is_skipped =
             matches!(warning, Warning::OtherSchedule(_)) && skipped.is_some() && !is_waiting;

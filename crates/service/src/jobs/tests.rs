@@ -15,7 +15,7 @@ use tenure_core::*;
 
 use super::continuation::Continuation;
 use super::scheduler::{self, Outlook};
-use super::{new_interval, start, view};
+use super::{start, view};
 
 const MINUTE: u64 = 60_000;
 const HOUR: u64 = 60 * MINUTE;
@@ -210,14 +210,7 @@ impl Server {
         let acquire = Acquire { life, request, attributes, ..self.acquire() };
         let acquire = Acquire { start: Some(Box::new(start.clone())), ..acquire };
         let command = Command::Acquire(Box::new(acquire));
-        let mut answer = self.apply(Some(client.session), command.clone());
-        if let Answer::Start(first) = &answer
-            && let Some(twin) = new_interval::twin_declaration(&start, first)
-            && self.change(None, twin)
-        {
-            answer = self.apply(Some(client.session), command);
-        }
-        let answer = match answer {
+        let answer = match self.apply(Some(client.session), command) {
             Answer::Start(answer) => *answer,
             other => return Err(other),
         };

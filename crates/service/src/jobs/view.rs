@@ -10,7 +10,6 @@ use tenure_core::job::{Job, JobState, Run, RunKind, RunResult, Schedule, SkipRea
 use tenure_core::{LockName, Note, RunEnd, WallTime};
 
 use super::calendar::Calendar;
-use super::new_interval::are_twins;
 
 /// What monitoring needs of a job. It takes no calendar to compute.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -31,7 +30,6 @@ pub(crate) fn status(name: LockName, job: &Job, now: WallTime) -> JobStatus {
 }
 
 pub(crate) fn job_view(name: &LockName, job: &Job, now: WallTime) -> JobView {
-    let job = &job.with_declared_interval();
     let count_missed = missed_counter(&job.declared.schedule);
     let mut view = JobView::default();
     view.name = name.to_string();
@@ -50,20 +48,17 @@ pub(crate) fn job_view(name: &LockName, job: &Job, now: WallTime) -> JobView {
     view.due_at = Timestamp(job.done_period().next_at);
     view.due_in = Seconds(job.due_from().since(now));
     view.rerun_allowed = job.is_rerun_allowed();
-    view.conflict = job
-        .conflict(now)
-        .filter(|it| !are_twins(&it.schedule, &job.declared.schedule))
-        .map(|other| {
-            let mut view = JobConflict::default();
-            (view.every, view.schedule, view.time_zone) = schedule_fields(&other.schedule);
-            view.host = text(&other.host);
-            view
-        });
+    view.conflict = job.conflict(now).map(|other| {
+        let mut view = JobConflict::default();
+        (view.every, view.schedule, view.time_zone) = schedule_fields(&other.schedule);
+        view.host = text(&other.host);
+        view
+    });
     view
 }
 
 pub(crate) fn state_name(job: &Job, now: WallTime) -> JobStateName {
-    match job.with_declared_interval().state(now) {
+    match job.state(now) {
         JobState::Ok => JobStateName::Ok,
         JobState::Running => JobStateName::Running,
         JobState::Failed => JobStateName::Failed,

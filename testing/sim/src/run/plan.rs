@@ -144,8 +144,10 @@ pub(super) struct Drawn {
     pub(super) lost_disks: Option<Duration>,
     /// When the nodes of a cluster lose each other for ten minutes.
     pub(super) blackout: Option<Duration>,
-    /// When an operator begins to upgrade the servers, which start with the oldest format version that is written.
+    /// When an operator begins to upgrade the servers.
     pub(super) upgrade: Option<Duration>,
+    /// Whether the servers start with the oldest format version that is written. Only its tokens rise whatever is lost.
+    pub(super) has_oldest_format: bool,
     /// Set if the cluster begins as one node.
     pub(super) founder: Option<Founder>,
     clocks_apart: u64,
@@ -204,7 +206,7 @@ impl Plan {
         let long_rest = (can_rest && !self.crowded && rng.chance(80)).then(|| seconds(3 * 3600));
         let can_black_out = has_faults && self.nodes.is_some();
         let blackout = (can_black_out && rng.chance(30)).then(|| rng.span(seconds(5), seconds(40)));
-        let is_upgraded = has_faults && self.has_upgrades() && rng.chance(600);
+        let is_upgraded = has_faults && self.has_upgrades() && !self.lost_writes && rng.chance(600);
         let dark = if blackout.is_some() { BLACKOUT } else { Duration::ZERO };
         let one_in = if has_faults { *rng.pick(&[0, 200, 1_000, 4_000]) } else { 0 };
         // Health checks during a long rest would take most of the steps.
@@ -244,6 +246,7 @@ impl Plan {
             lost_disks: self.lost_disks.then_some(seconds(6)),
             operators: if self.operators { every(rng, [0, 0, 10]) } else { None },
             upgrade: is_upgraded.then(|| rng.span(seconds(1), seconds(20))),
+            has_oldest_format: is_upgraded || self.lost_writes,
             founder: self.grows.then(|| *rng.pick(&[Founder::SingleNode, Founder::ClusterOfOne])),
             clocks_apart: self.clocks_apart,
             dates_apart: self.draw_dates_apart(rng),
@@ -314,10 +317,11 @@ impl Plan {
         faults
     }
 
-    /// Only jobs depend on dates. They allow for a difference of a minute.
+    /// Jobs allow for a difference of a minute between dates. Tokens allow for 30 s if a lost one is remembered by no server.
     fn draw_dates_apart(&self, rng: &mut Rng) -> u64 {
         match self.workload {
             WorkloadKind::Jobs => *rng.pick(&[1, 1, 500_000, 10_000_000]),
+            _ if self.restores && self.faults == FaultLevel::All => 30_000_000,
             _ => CLOCK_OFFSET_MAX,
         }
     }

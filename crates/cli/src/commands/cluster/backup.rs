@@ -34,8 +34,8 @@ pub(crate) struct Restore {
     /// The new data directory; it must not contain a server's data
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// An epoch never used before, 1 to 127. Give it if you have restored or used --epoch since the backup, or tokens
-    /// will repeat [default: one more than that of the backup]
+    /// Start tokens above N times 2^46 (1 to 127). Needed only if lost tokens are above the date in microseconds, for
+    /// example because a clock was set back
     #[arg(long, value_name = "N")]
     epoch: Option<u64>,
 }
@@ -147,10 +147,12 @@ pub(super) fn restore(restore: &Restore, global: &Global) -> Result<(), Failure>
     ];
     let data = clean(&data.to_string_lossy());
     out.line(&format!("{data}: {}; epoch {epoch}", found.join(", ")))?;
-    output::print_message(&format!(
-        "note the epoch: the next restore of this data or of older data needs --epoch {} or higher",
-        epoch + 1
-    ));
+    if !restored.has_dated_tokens {
+        output::print_message(&format!(
+            "the tokens do not follow the date: the next restore of this data or of older data needs --epoch {} or higher",
+            epoch + 1
+        ));
+    }
     output::print_message(
         "all changes since the backup are undone: a removed API key works again, and a job can run again in its period",
     );

@@ -191,7 +191,7 @@ fn data_directory_works_without_a_server() {
         "-c",
         "echo $TENURE_TOKEN",
     ]));
-    assert_eq!((done.code, done.stdout.as_str()), (0, "1\n"), "{}", done.stderr);
+    assert_eq!(done.code, 0, "{}", done.stderr);
     let again = run(&mut server.tenure([
         "--url",
         &url,
@@ -202,7 +202,9 @@ fn data_directory_works_without_a_server() {
         "-c",
         "echo $TENURE_TOKEN",
     ]));
-    assert_eq!((again.code, again.stdout.as_str()), (0, "2\n"), "{}", again.stderr);
+    assert_eq!(again.code, 0, "{}", again.stderr);
+    let [first, second] = [done, again].map(|it| it.stdout.trim().parse::<u64>().unwrap());
+    assert!(second > first);
 }
 
 #[test]

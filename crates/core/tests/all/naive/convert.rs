@@ -224,8 +224,7 @@ impl Naive {
             self.report_by(old, name, Action::HandedOver, by.clone(), None);
         }
         for part in &mut successor.parts {
-            self.tokens += 1;
-            part.token = Token::new(self.tokens);
+            part.token = self.next_token();
         }
         self.forget(old, Ended::HandedOver);
         let id = successor.id;

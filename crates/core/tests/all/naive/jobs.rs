@@ -53,6 +53,9 @@ impl Naive {
         }
         if start.terms.is_some() {
             self.adopt_last_run(&mut job);
+            if self.format.get() >= 11 {
+                job.apply_interval(start);
+            }
         }
         let (result, unused_place) = self.run_or_skip(request, body, &attempt, &mut job);
         self.store_job(job);
@@ -270,6 +273,9 @@ impl Naive {
         let attempt = Attempt::new(start, (self.date, self.now), None, None)?;
         let is_known = self.job(name).is_some_and(|job| job.has_schedule(&start.schedule));
         let mut job = self.job(name).cloned().unwrap_or_else(|| Job::new(name, &attempt));
+        if self.format.get() >= 11 {
+            job.apply_interval(start);
+        }
         job.declare(&attempt);
         job.is_implicit = false;
         if !is_known {

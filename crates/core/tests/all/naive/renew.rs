@@ -75,7 +75,7 @@ impl Naive {
             return Err("invalid epoch".into());
         }
         let first = epoch << limits::TOKEN_BITS;
-        (self.epoch, self.tokens, self.revision) = (epoch, first, first);
+        (self.epoch, self.tokens, self.revision) = (epoch, self.tokens.max(first), first);
         let granted = self.tickets.iter().filter(|ticket| ticket.granted.is_some());
         for id in Vec::from_iter(granted.map(|ticket| ticket.id)) {
             self.extend(id);

@@ -268,6 +268,17 @@ impl Job {
     }
 
     /// Returns the warning.
+    /// Since format version 11, the last runs count as runs of the declared interval.
+    pub(super) fn apply_interval(&mut self, start: &Start) {
+        let Schedule::Every(every) = start.schedule else { return };
+        let Progress { latest, earlier, done, .. } = &mut self.progress;
+        let of_interval = |run: Moment| Moment { period: period_from(run.date, every), ..run };
+        (*latest, *earlier) = (latest.map(of_interval), earlier.map(of_interval));
+        if let Some(run) = latest {
+            *done = run.period;
+        }
+    }
+
     pub(super) fn declare(&mut self, attempt: &Attempt<'_>) -> Option<String> {
         let (before, date) = (self.declared.clone(), attempt.now.date);
         (self.declared, self.overdue_after) = (attempt.declared(), attempt.terms().overdue_after);

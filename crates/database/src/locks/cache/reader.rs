@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-use tenure_core::{LockName, RecordTicket, SessionId, SubmitError, Time, Unready, long_timer};
+use tenure_core::{FormatVersion, LockName, RecordTicket, SessionId, SubmitError, Time, Unready};
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Found, Revision, StoreError};
 
 use crate::context::unreadable_record;
+use crate::deleted_tokens::{collection_time, idle_retention};
 use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
@@ -19,14 +20,12 @@ use crate::locks::stored::content::{RecordContent, pages_of};
 use crate::locks::stored::metadata::RecordMetadata;
 use crate::locks::stored::page::{PageId, TicketPage};
 use crate::locks::stored::record::{LockRecord, lock_key};
-use crate::maintenance_timers::MAINTENANCE_JITTER;
+use crate::maintenance_timers::{Deletion, MAINTENANCE_JITTER};
 use crate::options::Scope;
 use crate::record::BadRecord;
 use crate::scheduler::Flows;
 use crate::timers::TimerSubject;
 
-/// How long an idle record is kept, for its request ids and its history.
-const IDLE_RETENTION: Duration = Duration::from_secs(3600);
 /// How often a record is read while its pages are deleted faster than they can be read.
 const READS_MAX: usize = 8;
 
@@ -119,9 +118,9 @@ impl Locks {
         read_at: Moment,
     ) -> RecordSnapshot {
         // A record without grants starts above the tokens of records that were deleted before it.
-        let is_new =
-            content.state.tokens_used() == 0 && !self.context.has(InjectedBug::ForgetsTokens);
-        content.state.raise_floor(self.context.token_floor(if is_new { floor } else { 0 }));
+        if content.state.tokens_used() == 0 && !self.context.has(InjectedBug::ForgetsTokens) {
+            content.state.raise_floor(self.context.token_floor(floor));
+        }
         let (record, revision) = stored.unzip();
         let random_time = || Time::from_micros(self.context.runtime.random() >> 24);
         RecordSnapshot {
@@ -240,17 +239,24 @@ impl Locks {
         true
     }
 
-    /// A record may be deleted if there is no holder, waiter, delay or job, and a new record would start with higher tokens.
+    /// A record may be deleted if there is no holder, waiter, delay or job, and a new record will start with higher tokens.
     fn schedule_deletion(&self, name: &LockName, state: &EntryState) {
         let Some(snapshot) = &state.snapshot else { return };
+        let token = Some(state.summary.state.tokens_used())
+            .filter(|token| *token > self.context.token_floor(snapshot.order()));
         let is_disposable = state.summary.unused
             && state.summary.state.job().is_none()
-            && self.context.token_floor(snapshot.order()) >= state.summary.state.tokens_used();
+            && (token.is_none() || self.context.format() >= FormatVersion::DATED_TOKENS);
         let maintenance = &self.context.maintenance;
         match snapshot.expected {
             Expected::Revision(revision) if is_disposable => {
-                let kept = long_timer(IDLE_RETENTION) + self.context.jitter(MAINTENANCE_JITTER);
-                maintenance.schedule_deletion(name.clone(), revision, snapshot.seen_at + kept);
+                let token = token.unwrap_or(0);
+                if self.context.deleted_tokens.lock().plan(token) {
+                    maintenance.schedule_announcement(self.context.now() + collection_time());
+                }
+                let kept = idle_retention() + self.context.jitter(MAINTENANCE_JITTER);
+                let deletion = Deletion { revision, token };
+                maintenance.schedule_deletion(name.clone(), deletion, snapshot.seen_at + kept);
             }
             _ => maintenance.cancel_deletion(name.clone(), snapshot.order()),
         }

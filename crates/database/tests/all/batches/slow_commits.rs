@@ -110,7 +110,7 @@ async fn idle_records_are_deleted_in_batches() {
     // Paused clock.
     sleep(2 * LONG).await;
     let calls = store.take_write_calls();
-    assert_eq!(calls.iter().sum::<usize>(), 40);
+    assert_eq!(calls.iter().sum::<usize>(), 41, "the deleted token, and the records");
     assert!(calls.len() <= 10, "{calls:?}");
 }
 

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process;
 use std::time::Duration;
 
-use tenure_core::{Answer, Command, Granted, Token};
+use tenure_core::{Granted, Token};
 use tenure_store::Topic;
 use tenure_test_databases::etcd::Etcd;
 use tenure_test_databases::mariadb::MariaDb;
@@ -35,8 +35,6 @@ async fn use_around_backup(url: &str, back_up: impl FnOnce()) -> BeforeRestore {
 async fn check_restored(url: &str, BeforeRestore { held, lost }: &BeforeRestore) {
     let store = open_store(url).await;
     let coordinator = real_coordinator(&store).await;
-    let raised = coordinator.submit(Command::RaiseEpoch { epoch: 1 }).await.unwrap();
-    assert!(matches!(raised.answer, Answer::Done), "{raised:?}");
     let other = real_coordinator(&open_store(url).await).await;
     let (_, outcome) = queue(&other, lasting("job", LONG)).await;
     release(&coordinator, held).await;

@@ -31,8 +31,10 @@ async fn batches_are_forwarded_without_replies_and_survive_a_broken_connection()
     // All five are sent again on a new connection.
     nodes.cut(follower, false);
     drop(held);
-    assert_eq!(token_after(&nodes, follower, Duration::ZERO, 5).await, 6);
-    assert_eq!(first, [1, 2, 3, 4, 5]);
+    let last = token_after(&nodes, follower, Duration::ZERO, 5).await;
+    assert!(first.iter().chain([&last]).is_sorted_by(|a, b| a < b), "{first:?} {last}");
+    // Each grant has one revision, so none was executed twice.
+    assert_eq!(nodes.log(follower).read(|machine| machine.revision().0).await, Ok(6));
     nodes.stop().await;
 }
 
@@ -46,6 +48,8 @@ async fn entries_keep_their_order_when_a_majority_is_silent_for_a_while() {
     let mut tokens = join_all((0..15).map(|number| token_after(&nodes, leader, SYNC_MAX, number)));
     assert!(timeout(12 * SYNC_MAX, &mut tokens).await.is_err());
     drop(held);
-    assert_eq!(tokens.await, Vec::from_iter(1..=15));
+    let tokens = tokens.await;
+    assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    assert_eq!(nodes.log(leader).read(|machine| machine.revision().0).await, Ok(15));
     nodes.stop().await;
 }

@@ -278,8 +278,12 @@ fn one_start_with_an_old_schedule_costs_no_later_run() {
             server.pass(30 * DAY);
             server.run(&job);
             server.pass(DAY);
-            assert!(server.run(&old).started);
-            assert!(server.run(&job).warning.unwrap().contains("This start is skipped"));
+            // An interval counts from the last run of any schedule.
+            let has_run = server.run(&old).started;
+            assert_eq!(has_run, old.every.is_none());
+            let same_day = server.run(&job);
+            assert_eq!(same_day.started, !has_run);
+            assert_eq!(same_day.warning.unwrap().contains("This start is skipped"), has_run);
             for day in 0..5 {
                 server.pass(DAY);
                 assert!(server.run(&job).started, "day {day} of {job:?} after {old:?}");

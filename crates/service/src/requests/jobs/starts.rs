@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use tenure_api::{Code, Incident, JobStart, Seconds, StartJobRequest};
-use tenure_core::job::{Job, Schedule, Start, StartAnswer};
+use tenure_core::job::{Job, Start, StartAnswer};
 use tenure_core::{
     Acquire, Answer, Claim, Command, LeaseRecord, Life, LockName, RequestId, RequestKey,
     RequestName, Want, marks,
@@ -13,7 +13,7 @@ use tenure_core::{
 use super::{check_name, ttl_max};
 use crate::host::CountedEvent;
 use crate::jobs::continuation::Continuation;
-use crate::jobs::{new_interval, start, view};
+use crate::jobs::{start, view};
 use crate::requests::fields::{HOLD_MAX, at_most};
 use crate::requests::queue::{AcquireOutcome, Hold};
 use crate::service::unexpected;
@@ -77,13 +77,10 @@ impl Service {
 impl StartCall<'_> {
     /// Responds at once, so that the client can show why it waits.
     async fn begin(&self) -> Result<JobStart, Error> {
-        let start = self.read_start(None)?;
-        // A request without a session is invalid, also if the start is early.
+        // An invalid request must not get the lock.
+        self.read_start(None)?;
         self.acquire()?;
         let place_id = self.new_place_id()?;
-        if let Some(answer) = self.skip_if_early(&start).await? {
-            return Ok(self.response(&start, answer, place_id));
-        }
         let (mut start, mut answer) = self.decide().await?;
         let wait = answer.result.as_ref().err().and_then(|skipped| skipped.wait);
         let mut must_pause = false;
@@ -137,25 +134,13 @@ impl StartCall<'_> {
         Ok(response)
     }
 
-    async fn skip_if_early(&self, start: &Start) -> Result<Option<StartAnswer>, Error> {
-        if !matches!(start.schedule, Schedule::Every(_)) {
-            return Ok(None);
-        }
-        let job = self.service.backend.job(&self.name).await?;
-        Ok(job.and_then(|job| new_interval::early_start(&job, start, self.service.date())))
-    }
-
     async fn decide(&self) -> Result<(Start, StartAnswer), Error> {
         // Anew after each wait: the start stores its zone, and must not bring back one that was changed meanwhile.
         let StartJobRequest { schedule, time_zone, .. } = &self.request;
         let job = self.service.job_for_zone(&self.name, schedule, time_zone).await?;
         let start = self.read_start(job.as_deref())?;
         let _reserved = self.service.admit_job(&self.name).await?;
-        let mut answer = self.submit(&start).await?;
-        if let Some(twin) = new_interval::twin_declaration(&start, &answer) {
-            self.service.change_job(self.identity, self.name.clone(), twin).await?;
-            answer = self.submit(&start).await?;
-        }
+        let answer = self.submit(&start).await?;
         if let Ok((granted, run)) = &answer.result {
             self.service.host.count(CountedEvent::Granted(granted));
             let (owner, missed) =
