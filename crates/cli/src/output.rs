@@ -188,9 +188,7 @@ impl Output {
         }
         let mut widths = self.widths(heading, rows);
         if let Some(room) = self.width {
-            widths = shrink_widths(widths, flexible, room);
-            // Names are shortened only if that was not enough.
-            widths = shrink_widths(widths, heading.len(), room);
+            widths = fit_widths(heading, widths, flexible, room);
         }
         let heading: Vec<_> = heading.iter().map(|name| Cell::new(name, Style::Faint)).collect();
         for row in std::iter::once(&heading).chain(rows) {
@@ -247,6 +245,18 @@ fn select_columns(columns: &[&str], rows: &[Row]) -> Vec<Vec<Cell>> {
         found.map(|(_, cell)| cell.clone()).expect("a row has a cell in every column")
     };
     rows.iter().map(|row| columns.iter().map(|column| cell(row, column)).collect()).collect()
+}
+
+/// Shortens names only if the flexible columns are not enough, and tokens never, because `tenure break` needs them.
+fn fit_widths(heading: &[&str], widths: Vec<usize>, flexible: usize, room: usize) -> Vec<usize> {
+    let mut widths = shrink_widths(widths, flexible, room);
+    let Some(at) = heading.iter().position(|name| *name == "TOKEN") else {
+        return shrink_widths(widths, heading.len(), room);
+    };
+    let token = std::mem::take(&mut widths[at]);
+    widths = shrink_widths(widths, heading.len(), room.saturating_sub(token));
+    widths[at] = token;
+    widths
 }
 
 /// Narrows the last `flexible` columns, the widest first, until a row fits.
@@ -394,5 +404,11 @@ mod tests {
         let cell = Cell::from("数据库迁移任务");
         assert_eq!([cell.truncate(6).text, cell.shorten_middle(9).text], ["数据…", "数据…任务"]);
         assert_eq!(Cell::from("abcdefghij").shorten_middle(6).text, "ab…hij");
+    }
+
+    #[test]
+    fn token_keeps_its_width() {
+        let heading = ["TOKEN", "KEY", "HOLDER"];
+        assert_eq!(fit_widths(&heading, vec![16, 17, 30], 1, 45), [16, 13, FLEXIBLE_WIDTH_MIN]);
     }
 }
