@@ -60,7 +60,8 @@ impl DeletedTokens {
         token > self.announced.map_or(self.known_to_all, |(announced, _)| announced)
     }
 
-    /// Begins the wait for all coordinators to read the stored token. It is twice as long as needed, because clocks drift.
+    /// Begins the wait for all coordinators to read the stored token. It is twice as long as needed, because clocks drift and
+    /// reads can be stale.
     pub(crate) fn announce(&mut self, now: Moment) {
         self.end_wait(now);
         self.announced = Some((self.stored, now + 2 * read_validity()));

@@ -1,7 +1,7 @@
 //! The record with the format version, the epoch and the [deleted token](crate::deleted_tokens) of a database. All only rise.
 
 use bytes::Bytes;
-use tenure_core::{FormatVersion, SubmitError, Unready};
+use tenure_core::{FormatVersion, SubmitError};
 use tenure_store::{Expected, Found, Key, StoreError, Written};
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
@@ -56,14 +56,6 @@ impl Meta {
             }
         }
     }
-
-    fn merged(self, other: Self) -> Self {
-        Meta {
-            format: self.format.max(other.format),
-            epoch: self.epoch.max(other.epoch),
-            deleted_token: self.deleted_token.max(other.deleted_token),
-        }
-    }
 }
 
 impl Context {
@@ -82,10 +74,7 @@ impl Context {
                 log_start(stored, meta, setting);
                 self.raise_format(meta.format);
                 self.begin_epoch(meta.epoch);
-                // Only a write proves that a read was not stale.
-                if !self.reads_may_be_stale {
-                    self.deleted_tokens.lock().observe(meta.deleted_token, started_at);
-                }
+                self.deleted_tokens.lock().observe(meta.deleted_token, started_at);
                 if setting.is_some()
                     && let Err(error) = self.store.upgrade_layout().await
                 {
@@ -111,31 +100,42 @@ impl Context {
         Meta { format: self.format(), epoch: self.epoch(), deleted_token }
     }
 
-    /// Raises the record and what this coordinator knows of it to the higher of both. Returns false after a conflict.
-    pub(crate) async fn merge_meta(&self, flows: &Flows) -> Result<bool, CallError> {
-        let (key, read_at) = (&meta_key(), self.now());
-        let found = self.get(flows, key).await?;
-        let (stored, expected) =
-            Meta::of(found).map_err(|error| unreadable_record(error.at(key)))?;
-        let known = self.known_meta();
-        let meta = stored.map_or(known, |stored| stored.merged(known));
-        if (stored != Some(meta) || self.reads_may_be_stale)
-            && self.write_once(flows, key, Some(meta.encode()), expected).await?
+    /// Raises the record to what this coordinator wants. Returns false after a conflict.
+    pub(crate) async fn raise_meta(&self, flows: &Flows) -> Result<bool, CallError> {
+        let (read_at, (stored, expected)) = (self.now(), self.read_meta(flows).await?);
+        let meta = self.known_meta();
+        if stored != Some(meta)
+            && self.write_once(flows, &meta_key(), Some(meta.encode()), expected).await?
                 == Written::Conflict
         {
             return Ok(false);
         }
-        if self.raise_format(meta.format) {
-            log_raise(meta.format);
-        }
-        self.begin_epoch(meta.epoch);
         self.deleted_tokens.lock().observe(meta.deleted_token, read_at);
         Ok(true)
     }
 
+    /// Follows what other coordinators have raised.
+    pub(crate) async fn read_meta(
+        &self,
+        flows: &Flows,
+    ) -> Result<(Option<Meta>, Expected), CallError> {
+        let (key, read_at) = (&meta_key(), self.now());
+        let found = self.get(flows, key).await?;
+        let (stored, expected) =
+            Meta::of(found).map_err(|error| unreadable_record(error.at(key)))?;
+        if let Some(meta) = stored {
+            if self.raise_format(meta.format) {
+                log_raise(meta.format);
+            }
+            self.begin_epoch(meta.epoch);
+        }
+        self.deleted_tokens.lock().observe(stored.map_or(0, |it| it.deleted_token), read_at);
+        Ok((stored, expected))
+    }
+
     /// Raises the record again if the database has lost a raise.
     pub(crate) async fn restore_meta(&self, flows: &Flows) -> Result<(), SubmitError> {
-        self.merge_meta(flows).await.map_err(read_error)?.then_some(()).ok_or(RECOVERING)
+        self.raise_meta(flows).await.map_err(read_error)?.then_some(()).ok_or(RECOVERING)
     }
 
     /// Tokens of deleted records are at most this, or at most [what their revisions give](Self::token_floor).
@@ -148,12 +148,8 @@ impl Context {
             if let Some((token, _)) = current.filter(|(_, read_at)| is_final(*read_at)) {
                 return Ok(token);
             }
-            match Box::pin(self.merge_meta(flows)).await {
-                Ok(false) if self.has_tried_enough(started_at) => {
-                    return Err(SubmitError::Unavailable(Unready::Overloaded));
-                }
-                Ok(_) => {}
-                Err(error) => self.pause_after(error, started_at).await?,
+            if let Err(error) = Box::pin(self.read_meta(flows)).await {
+                self.pause_after(error, started_at).await?;
             }
         }
     }

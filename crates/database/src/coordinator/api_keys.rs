@@ -222,12 +222,9 @@ impl Coordinator {
     pub(crate) async fn raise_epoch(&self, epoch: u64) -> Result<Answer, SubmitError> {
         let key = &meta_key();
         for _ in 0..TRIES_MAX {
-            let found = self.context.get(&Flow::API_KEYS.into(), key).await.map_err(read_error)?;
-            let (stored, expected) =
-                Meta::of(found).map_err(|error| read_error(unreadable_record(error.at(key))))?;
+            let read = self.context.read_meta(&Flow::API_KEYS.into()).await;
+            let (stored, expected) = read.map_err(read_error)?;
             let known = stored.unwrap_or_else(|| self.context.known_meta());
-            // Another server may have raised it since this one started.
-            self.context.begin_epoch(known.epoch);
             if epoch <= known.epoch || epoch > limits::EPOCH_MAX {
                 let why = "must be higher than the last and at most 127";
                 return Ok(refused(Refusal::Invalid { field: "epoch", why }));

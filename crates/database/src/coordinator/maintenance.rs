@@ -73,7 +73,7 @@ impl Coordinator {
         if maintenance.announcement.take_due(context.now(), 1).is_empty() {
             return;
         }
-        match context.merge_meta(&Flow::MAINTENANCE.into()).await {
+        match context.raise_meta(&Flow::MAINTENANCE.into()).await {
             Ok(true) => context.deleted_tokens.lock().announce(context.now()),
             Ok(false) | Err(_) => maintenance.schedule_announcement(context.now() + RETRY_DELAY),
         }
