@@ -126,7 +126,7 @@ impl Job {
         if let (Schedule::Every(every), Some(_)) = (&attempt.start.schedule, attempt.start.terms)
             && format >= FormatVersion::NEW_INTERVALS
         {
-            self.progress.set_interval(*every);
+            self.progress.set_interval(*every, attempt.now);
         }
         self.settings.overdue_after = attempt.terms().overdue_after;
         let before = std::mem::replace(&mut self.declared, attempt.declaration());
@@ -335,11 +335,16 @@ impl Job {
 
 impl JobProgress {
     /// Lets an interval count from the last scheduled run, whatever the schedule of that run was.
-    fn set_interval(&mut self, every: Duration) {
+    fn set_interval(&mut self, every: Duration, now: UsedPeriod) {
+        let before = self.used[0];
         for used in self.used.iter_mut().flatten() {
             used.period = Period::of_interval(used.date, every);
         }
-        self.done = self.used[0].map_or(self.done, |last| last.period);
+        if let Some(last) = self.used[0].filter(|last| Some(*last) != before) {
+            // No run was missed while the job had another schedule.
+            let is_late = last.period.next_at < now.date;
+            self.done = if is_late { now.period.preceding(now.date) } else { last.period };
+        }
     }
 
     /// The end of the last period with a run, if there is a gap between that and `period`.

@@ -38,7 +38,12 @@ impl Job {
         let Schedule::Every(every) = start.schedule else { return None };
         let period = Period::of_interval(last.date, every);
         // Without machine time, only the date ends a period.
-        let due = match self.kind_of(&Attempt::new(start, date, Time::ZERO)?) {
+        let attempt = Attempt::new(start, date, Time::ZERO)?;
+        let due = match self.kind_of(&attempt) {
+            // Before format version 11, the period of a longer interval still holds the start back.
+            None if date >= period.next_at && self.declared.schedule == start.schedule => {
+                return Some(self.used_period(&attempt)?.period.ends);
+            }
             Some(_) if self.is_rerun_allowed() => Some(date),
             // The clock was set back.
             Some(RunKind::Scheduled) => (date < period.begins).then_some(date),

@@ -28,11 +28,11 @@ impl Machine {
             .ok_or_else(|| invalid("schedule", "has no period"))?;
         let is_new = self.job(name).is_none_or(|job| job.declared.schedule != start.schedule);
         let mut job = self.take_job(name).unwrap_or_else(|| Job::new(&attempt));
-        job.declare(&attempt, self.format);
-        job.set_implicit(false);
         if is_new {
             job.expect_run_after(attempt.now.period);
         }
+        job.declare(&attempt, self.format);
+        job.set_implicit(false);
         self.store_job(name, job);
         // Each job has a lock.
         if self.state.locks.get(name).is_none() {

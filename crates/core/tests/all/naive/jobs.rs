@@ -54,7 +54,7 @@ impl Naive {
         if start.terms.is_some() {
             self.adopt_last_run(&mut job);
             if self.format.get() >= 11 {
-                job.apply_interval(start);
+                job.apply_interval(&attempt);
             }
         }
         let (result, unused_place) = self.run_or_skip(request, body, &attempt, &mut job);
@@ -273,13 +273,13 @@ impl Naive {
         let attempt = Attempt::new(start, (self.date, self.now), None, None)?;
         let is_known = self.job(name).is_some_and(|job| job.has_schedule(&start.schedule));
         let mut job = self.job(name).cloned().unwrap_or_else(|| Job::new(name, &attempt));
-        if self.format.get() >= 11 {
-            job.apply_interval(start);
-        }
         job.declare(&attempt);
         job.is_implicit = false;
         if !is_known {
             job.expect_run_after(attempt.now);
+        }
+        if self.format.get() >= 11 {
+            job.apply_interval(&attempt);
         }
         self.store_job(job);
         if self.lock(name).is_none() {

@@ -267,18 +267,21 @@ impl Job {
         self.progress.done = moment.period;
     }
 
-    /// Returns the warning.
     /// Since format version 11, the last runs count as runs of the declared interval.
-    pub(super) fn apply_interval(&mut self, start: &Start) {
-        let Schedule::Every(every) = start.schedule else { return };
-        let Progress { latest, earlier, done, .. } = &mut self.progress;
+    pub(super) fn apply_interval(&mut self, attempt: &Attempt<'_>) {
+        let Schedule::Every(every) = attempt.start.schedule else { return };
         let of_interval = |run: Moment| Moment { period: period_from(run.date, every), ..run };
-        (*latest, *earlier) = (latest.map(of_interval), earlier.map(of_interval));
-        if let Some(run) = latest {
-            *done = run.period;
+        let (before, latest) = (self.progress.latest, self.progress.latest.map(of_interval));
+        (self.progress.latest, self.progress.earlier) =
+            (latest, self.progress.earlier.map(of_interval));
+        match latest {
+            _ if latest == before => {}
+            Some(run) if attempt.now.date <= run.period.next_at => self.progress.done = run.period,
+            _ => self.progress.done = Job::new(&self.name, attempt).progress.done,
         }
     }
 
+    /// Returns the warning.
     pub(super) fn declare(&mut self, attempt: &Attempt<'_>) -> Option<String> {
         let (before, date) = (self.declared.clone(), attempt.now.date);
         (self.declared, self.overdue_after) = (attempt.declared(), attempt.terms().overdue_after);

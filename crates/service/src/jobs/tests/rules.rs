@@ -431,6 +431,34 @@ fn new_interval_counts_from_the_last_run() {
 }
 
 #[test]
+fn shorter_interval_has_missed_no_run_before_its_declaration() {
+    for is_scheduler in [false, true] {
+        for mut server in servers() {
+            server.run(&every(DAY));
+            server.pass(10 * HOUR);
+            if is_scheduler {
+                let mut waiting = WaitForJobRequest::default();
+                waiting.every = seconds(HOUR);
+                server.poll(&mut waiting);
+            }
+            assert!(server.run(&every(HOUR)).started);
+            assert_eq!(server.view().runs[0].missed_before, 0);
+        }
+    }
+}
+
+#[test]
+fn scheduler_of_format_10_waits_for_the_end_of_the_old_period() {
+    let mut server = Server::new(Storage::Record, FormatVersion::OLDEST_WRITTEN);
+    let mut waiting = WaitForJobRequest::default();
+    waiting.every = seconds(HOUR);
+    server.run(&every(DAY));
+    server.pass(2 * HOUR);
+    assert!(server.run(&every(HOUR)).warning.unwrap().contains("longer interval"));
+    assert_eq!(server.poll(&mut waiting).due_at, WallTime(NEW_YEAR + DAY / 10 * 9));
+}
+
+#[test]
 fn machines_that_disagree_about_an_interval_run_no_more_than_both_schedules() {
     for (old, old_runs) in [(cron("0 */6 * * *"), 8), (every(6 * HOUR), 9)] {
         for mut server in servers() {
