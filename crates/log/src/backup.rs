@@ -148,8 +148,11 @@ fn create_log(
     epoch: Option<u64>,
 ) -> Result<Restored, RestoreError> {
     let (is_unused, date) = (machine.is_unused(), WallTime::of(SystemTime::now()));
-    let epoch = epoch.unwrap_or(machine.epoch_after_restore(date));
-    raise_epoch(&mut machine, epoch)?;
+    let lowest = machine.epoch_after_restore(date);
+    let epoch = epoch.unwrap_or(lowest);
+    if epoch < lowest || !raise_epoch(&mut machine, epoch) {
+        return Err(RestoreError::Epoch { of: lowest - 1 });
+    }
     machine.skip_lost_numbers(date);
     write_log(Arc::new(Directory::open(dir)?), dir, &machine)?;
     sync_name(dir).map_err(|error| OpenError::Io { what: "sync", path: dir.into(), error })?;
@@ -195,12 +198,12 @@ fn decode<'a>(file: &Path, bytes: &'a [u8]) -> Result<&'a [u8], RestoreError> {
     }
 }
 
-fn raise_epoch(machine: &mut Machine, epoch: u64) -> Result<(), RestoreError> {
-    let of = machine.epoch();
+/// Returns false if the rules refuse the epoch.
+fn raise_epoch(machine: &mut Machine, epoch: u64) -> bool {
     // With the date of the backup, from which the expiry of its API keys counts.
     let commands = vec![Command::RaiseEpoch { epoch }];
     let applied = machine.apply(&Batch { now: machine.now(), wall: machine.wall(), commands });
-    if applied.answers == [Answer::Done] { Ok(()) } else { Err(RestoreError::Epoch { of }) }
+    applied.answers == [Answer::Done]
 }
 
 /// Writes the files of a node that received its state from another one and has no log entries yet. Replaces those
@@ -241,4 +244,24 @@ fn write_log(disk: Arc<dyn Disk>, dir: &Path, machine: &Machine) -> Result<(), R
 fn sync_name(dir: &Path) -> io::Result<()> {
     let path = dir.canonicalize()?;
     path.parent().map_or(Ok(()), |parent| fs::File::open(parent)?.sync_all())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tenure_core::{Acquire, FormatVersion};
+
+    #[test]
+    fn epoch_below_the_tokens_of_a_clock_that_was_ahead_is_refused() {
+        const YEAR_2100: WallTime = WallTime(4_102_444_800_000);
+        let mut machine = Machine::new();
+        machine.raise_format(FormatVersion::LATEST);
+        let commands = vec![Command::Acquire(Box::new(Acquire::exclusive("a", limits::TTL_MAX)))];
+        machine.apply(&Batch { now: machine.now(), wall: YEAR_2100, commands });
+        let dir = tempfile::tempdir().unwrap();
+        let refused = create_log(machine.clone(), dir.path(), Some(26));
+        assert!(matches!(refused, Err(RestoreError::Epoch { of: 58 })), "{refused:?}");
+        let restored = create_log(machine, dir.path(), None).unwrap();
+        assert_eq!((restored.epoch, restored.has_dated_tokens), (59, false));
+    }
 }

@@ -129,8 +129,7 @@ fn recovery_advice(error: &OpenError) -> &'static str {
         OpenError::Damaged { .. } => {
             ". If this is a node of a cluster whose other nodes work, start it with an empty directory and run \
              `tenure cluster add`. Otherwise restore a backup with `tenure cluster restore`. Without a backup, stop \
-             all lock holders, and start with an empty directory and --epoch N, or fencing tokens begin at 1 again. \
-             N must be above every epoch used so far: 1 if you have never restored or set one"
+             all lock holders, and start with an empty directory"
         }
         _ => "",
     }

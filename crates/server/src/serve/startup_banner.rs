@@ -82,9 +82,8 @@ pub(super) fn new_data_warning(config: &Config) -> Option<String> {
     // The user of a program that starts a server of its own cannot set its flags.
     (config.store.is_none() && config.is_data_relative && !config.exit_with_stdin).then(|| {
         format!(
-            "starting with no locks in {}, which depends on the working directory; to keep the locks and tokens of \
-             an earlier start, set --data or TENURE_DATA to the full path of its data; if that data is lost, set \
-             --epoch so that tokens do not repeat",
+            "starting with no locks in {}, which depends on the working directory; to keep the locks of \
+             an earlier start, set --data or TENURE_DATA to the full path of its data",
             without_passwords(&config.data.to_string_lossy())
         )
     })

@@ -371,8 +371,8 @@ fn check_identity(said: &str, expected: &str) -> Result<(), BucketError> {
     }
     let why = if said.starts_with(VERSION) {
         "the stream was copied or restored, so fencing tokens could repeat: to use it, \
-         purge its subject `$KV.BUCKET.=meta`, and raise the epoch with `tenure serve \
-         --epoch N`"
+         purge its subject `$KV.BUCKET.=meta`, and start `tenure serve \
+         --format-version 11`"
     } else {
         "another version of Tenure created the bucket: use that version, or another bucket"
     };
