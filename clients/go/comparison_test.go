@@ -133,7 +133,8 @@ func TestRunIsOpenFromItsStartUntilItsFinish(t *testing.T) {
 }
 
 func TestLostWritesAreRepaired(t *testing.T) {
-	s, backup := newServer(t, "--durability=disk"), t.TempDir()
+	// This format repeats the lost tokens.
+	s, backup := newServer(t, "--durability=disk", "--format-version=10"), t.TempDir()
 	// With the wait, a waiter would also return after the news of the restart.
 	withoutNews := s.proxy(func(w http.ResponseWriter, r *http.Request, next http.Handler) {
 		if isVerb(r, "wait") {

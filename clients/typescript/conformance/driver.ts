@@ -31,8 +31,10 @@ async function acquire(id: string, [name = "", wait, ...words]: string[]): Promi
   grants.set(id, grant);
   console.log(`granted ${id} ${grant.token}`);
   if (words.includes("plain")) return;
-  if (grant.stopSignal.aborted) reportStop(id, grant);
-  else grant.stopSignal.addEventListener("abort", () => reportStop(id, grant));
+  // Read once: after a pause of the process, another read would abort the signal before it has its listener.
+  const { stopSignal } = grant;
+  if (stopSignal.aborted) reportStop(id, grant);
+  else stopSignal.addEventListener("abort", () => reportStop(id, grant));
 }
 
 async function once(id: string, [name = "", every]: string[]): Promise<void> {

@@ -21,7 +21,8 @@ Transcript = list[tuple[int, str]]
 
 
 def record(client: Path, server: Path, directory: Path) -> Transcript:
-    with Shell(server, directory).serve("--data data") as served:
+    # With this format, both programs issue the same tokens.
+    with Shell(server, directory).serve("--data data --format-version 10") as served:
         shell = replace(served, program=client)
         shell.output("tenure acquire busy --ttl 1h")
         with shell.start("exec tenure lock busy --ttl 1h -- true", directory / "waiter.log"):

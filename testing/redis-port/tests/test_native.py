@@ -107,5 +107,6 @@ async def test_example_of_the_page_runs_as_printed(servers: Servers) -> None:
     lines = example[1].replace("7479", str(tenure.port)).splitlines()
     script = "\n".join(line.removeprefix("$ ") for line in lines if line.startswith("$ "))
     output = subprocess.check_output(["sh", "-ec", f"HOME=$PWD\n{script}"], cwd=servers.directory, text=True)
-    assert output.splitlines() == [line for line in lines if not line.startswith("$ ")]
+    printed = "".join(f"{line}\n" for line in lines if not line.startswith("$ "))
+    assert re.fullmatch(re.sub(r"\d", r"\\d", printed), output)
     assert await (await connect(servers, tenure.port)).call("GET deploy") == "ann"

@@ -160,7 +160,8 @@ async def test_abandoned_acquire_is_dropped(servers: Servers, has_tls: bool) -> 
     client = await connect(servers, tenure.port, tls=tls)
     await assert_only_staying_clients_hold(client, list(clients))
     # Nor was a lock granted and released again.
-    assert await client.pipeline("SETNX next v", "TENURE.TOKEN next v") == [1, len(PROTOCOLS) + 1]
+    used = [name for name in clients if (await tenure.cluster.view(name))["latest_token"]]
+    assert used == [name for name in clients if name.endswith("stays")]
 
 
 async def test_abandoned_acquire_in_the_backlog_is_dropped(servers: Servers, tenure: Tenure, client: Client) -> None:

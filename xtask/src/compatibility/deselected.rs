@@ -10,6 +10,10 @@ s/LocksQuery { limit: Some(2), .* };/LocksQuery::default(); query.limit = Some(2
 s/rotate_key(name, Some(Duration::ZERO))/rotate_key(name, { let mut it = tenure::api::RotateRequest::default(); it.overlap = Some(tenure::api::Seconds::ZERO); it })/
 "#;
 
+/// A script for `sed`. The Python test of the manual expects tokens from 1, as format version 10 has them.
+pub(super) const PYTHON_MANUAL_FORMAT: &str =
+    r#"s/start("--durability", "memory"/&, "--format-version", "10"/"#;
+
 /// Python tests of behaviour that 0.8.0 has changed: see CHANGELOG.md.
 pub(super) const OUTDATED_PYTHON_TESTS: &[&str] = &[
     // A file's key at another server, and an exception's text as a reason.
@@ -28,25 +32,26 @@ pub(super) const OUTDATED_PYTHON_TESTS: &[&str] = &[
 ];
 
 /// A pattern for the Go tests that expect the text of a job's error at the server, no zone for a new job, status 0
-/// from `tenure once` after a failed run, or a fallback at too old a server.
+/// from `tenure once` after a failed run, a fallback at too old a server, or the token 1.
 pub(super) const OUTDATED_GO_TESTS: &str = "^TestScheduledJobIsRetriedSkippedAndRerun$|\
     ^TestLongPasswordInAnErrorIsNotStored$|^TestStartHasItsLatenessAndWithoutAZoneTheOffsets$|\
     ^TestFailedRunOfOnceCountsAlsoForTheCommandLine$|^TestWaitersKeepTheirOrderWhenANodeIsOlder$|\
     ^TestMissingRouteForReleasesIsTriedOnce$|^TestRunOfOnceRecordsItsOutcomeWithoutJobs$|\
     ^TestFailureIsRepeatedAtAServerWithoutJobs$|^TestClientEndsTheWaitIfThePlanHasNoHold$|\
-    ^TestIntervalRunsWithLimitsAtAServerWithoutJobs$";
+    ^TestIntervalRunsWithLimitsAtAServerWithoutJobs$|^TestPageInstallsFrom";
 
-/// The Java tests that expect such a fallback, as Surefire excludes them.
+/// The Java tests that expect such a fallback or the token 1, as Surefire excludes them.
 pub(super) const OUTDATED_JAVA_TESTS: &str = "\
     !RunsTest#withoutJobsAnIntervalIsALockWithADelayAndItsFailureIsRepeated,\
+    !ReportsTest#leaderCampaignsAgainAfterALossButOnlyAfterItsTerm,\
     !SharingTest#olderServerGetsEachEntryAlone,\
     !StartsTest#earlierServerGetsNoNewFieldsAndTheClientEndsTheWait+warningOfThePlanIsLogged,\
     !TimedLocksTest#ttlIsHalvedIfOnlyTheMessageHasTheLimit";
 
-/// A script for `sed -E`. It skips the TypeScript tests that expect that text, no zone, an earlier example of fencing, or such
-/// a fallback.
+/// A script for `sed -E`. It skips the TypeScript tests that expect that text, no zone, an earlier example of fencing, such
+/// a fallback, or the token 1.
 pub(super) const OUTDATED_TYPESCRIPT_TESTS: &str = concat!(
     r#"/^ *test\(.(start and finish are repeated|failure is stored without a long password|"#,
     "start has its lateness|example rejects a late write|client ends the wait if the plan has no hold|",
-    "after .*an interval is a lock with a delay|older server is asked)/s/test/test.skip/"
+    "examples of the page run|after .*an interval is a lock with a delay|older server is asked)/s/test/test.skip/"
 );

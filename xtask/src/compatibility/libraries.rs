@@ -7,7 +7,7 @@ use std::process::Command;
 use super::baseline::{Baseline, RELEASE, read};
 use super::deselected::{
     OUTDATED_GO_TESTS, OUTDATED_JAVA_TESTS, OUTDATED_PYTHON_TESTS, OUTDATED_TYPESCRIPT_TESTS,
-    RUST_UPGRADE_STEPS,
+    PYTHON_MANUAL_FORMAT, RUST_UPGRADE_STEPS,
 };
 use super::{Extent, install_suite};
 use crate::step::{
@@ -65,6 +65,10 @@ pub(super) fn public_tests(baseline: &Baseline, library: &Library) -> Result<Pat
 
 pub(super) fn test_python(baseline: &Baseline, extent: Extent) -> Outcome {
     let package = with_present_library(baseline, &PYTHON)?;
+    find(
+        &package,
+        &["-name", "test_manual.py", "-exec", "sed", "-i", PYTHON_MANUAL_FORMAT, "{}", "+"],
+    )?;
     let mut pytest = install_suite(baseline)?.module(&["pytest"]);
     pytest.args(OUTDATED_PYTHON_TESTS.iter().map(|test| format!("--deselect={test}")));
     if extent == Extent::Quick {

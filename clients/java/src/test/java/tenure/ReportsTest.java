@@ -133,7 +133,8 @@ final class ReportsTest extends Fixture {
                 throw lost;
             }
         });
-        assertEquals(List.of(1L, 2L), tokens);
+        assertEquals(2, tokens.size());
+        assertTrue(tokens.get(0) < tokens.get(1));
     }
 
     /** CURATOR-202. */

@@ -48,9 +48,10 @@ final class WaitersTest extends Fixture {
         eventually(() -> proxy.count("/wait ") >= 2);
         assertEquals(0, proxy.count("/acquire "));
         blocker.close();
-        long expected = blocker.token();
+        long last = blocker.token();
         for (var token : tokens) {
-            assertEquals(++expected, token.get());
+            assertTrue(token.get() > last);
+            last = token.get();
         }
         // Twice the pool, in case a stall has caused a move.
         assertTrue(proxy.connections.size() <= 2 * (Pool.REQUESTS_MAX + 2), proxy.connections.size() + " connections");
