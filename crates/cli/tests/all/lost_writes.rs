@@ -170,6 +170,41 @@ fn standby_of_postgres_is_promoted_too_early_and_the_servers_restore() {
 }
 
 #[test]
+fn old_primary_goes_on_serving_one_server_which_then_restores_its_grants() {
+    let primary = Postgres::start(&[]).unwrap();
+    let database = primary.fresh_database().unwrap();
+    let standby = primary.asynchronous_replica().unwrap();
+    let proxies = [(); 2].map(|()| Proxy::start(loopback(primary.port), Flow::forward_all));
+    let [early, late] = proxies.each_ref().map(|proxy| {
+        Server::start_over(&format!("postgres://{}@{}/{database}", primary.login(), proxy.address))
+    });
+    let exit_status =
+        |server: &Server, name| run(&mut server.tenure(["lock", "-n", name, "--", "true"])).code;
+    // The old primary sees no renewal of this lock, and a busy machine takes long for the steps below.
+    let mut before = Process::start(early.tenure(["lock", "before", "--ttl=2m"]).args(WORK));
+    before.line();
+    assert_eq!(exit_status(&late, "listed"), 0);
+    let has_record = "SELECT 'found' FROM tenure.kv WHERE key = 'locks/listed'";
+    eventually("the standby knows both servers", || {
+        standby.sql(&database, has_record).is_ok_and(|rows| rows.contains("found"))
+    });
+    standby.promote().unwrap();
+
+    proxies[0].lead_to(Some(loopback(standby.port)));
+    eventually("the new primary pauses", || early.log().contains("pause_began"));
+    let during = start_working(&late, &["lock", "during"]);
+    assert_ne!(exit_status(&early, "during"), 0, "two holders");
+    proxies[1].lead_to(Some(loopback(standby.port)));
+
+    eventually("the pause ends", || early.log().contains("pause_ended"));
+    assert_eq!([exit_status(&early, "during"), exit_status(&late, "before")], [1, 1]);
+    for mut holder in [before, during] {
+        holder.close_input();
+        assert_eq!(holder.end().code, 0);
+    }
+}
+
+#[test]
 fn backup_is_restored() {
     let back_up = |server: &Server| drop(server.stdout_of(&["cluster", "backup", "backup"]));
     let restore = |server: &mut Server| {
