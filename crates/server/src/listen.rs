@@ -4,6 +4,7 @@ mod access_log;
 mod admission;
 mod connection_tracker;
 mod cors;
+mod detaching;
 mod limits;
 mod malformed_requests;
 mod monitored_stream;

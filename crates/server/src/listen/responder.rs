@@ -23,6 +23,7 @@ use super::access_log::AccessLine;
 use super::admission::Demand;
 use super::connection_tracker::{ConnectionPermit, ConnectionState, InProgress, RequestPermit};
 use super::cors;
+use super::detaching::Detaching;
 use super::limits::{HEAD_BYTES_MAX, HEADERS_MAX};
 use super::response_body::ResponseBody;
 use super::stall::Presence;
@@ -105,8 +106,8 @@ impl Service<Request<Incoming>> for Responder {
 
     fn call(&self, request: Request<Incoming>) -> Self::Future {
         let in_progress = self.state().begin_request(request.version() == Version::HTTP_2);
-        let this = self.0.clone();
-        Box::pin(async move {
+        let (this, is_release) = (self.0.clone(), is_release(&request));
+        let response = Box::pin(async move {
             let mut request = this.unread_body.track(request);
             if !request.body().is_end_stream() && needs_client(&request) {
                 request = request.map(|body| this.presence.check_after(body));
@@ -123,7 +124,8 @@ impl Service<Request<Incoming>> for Responder {
                 }
             }
             Ok(response.map(|body| ResponseBody::new(body, in_progress)))
-        })
+        });
+        if is_release { Box::pin(Detaching::new(response)) } else { response }
     }
 }
 
@@ -270,8 +272,13 @@ fn labelled(response: Response<Body>) -> (Response<Body>, ResponseLabels) {
     (response, labels)
 }
 
-/// Whether a request is dropped if its client has left during a stall. A late read or release does no harm, and a client
-/// may send a release and exit.
+/// A client may send a release and exit.
+fn is_release(request: &Request<Incoming>) -> bool {
+    !request.method().is_safe()
+        && routes::find(request.uri().path()).is_some_and(|found| found.is_release())
+}
+
+/// Whether a request is dropped if its client has left during a stall. A late read or release does no harm.
 fn needs_client(request: &Request<Body>) -> bool {
     match routes::find(request.uri().path()) {
         Some(found) => !request.method().is_safe() && !found.is_release(),
