@@ -160,8 +160,9 @@ async def test_abandoned_acquire_is_dropped(servers: Servers, has_tls: bool) -> 
     client = await connect(servers, tenure.port, tls=tls)
     await assert_only_staying_clients_hold(client, list(clients))
     # Nor was a lock granted and released again.
-    used = [name for name in clients if (await tenure.cluster.view(name))["latest_token"]]
-    assert used == [name for name in clients if name.endswith("stays")]
+    for name in clients:
+        with send(servers, tenure.node.port, get(f"/v1/locks/{name}", connection="close"), tls).makefile("rb") as view:
+            assert (b'"latest_token":null' not in view.read()) == name.endswith("stays"), name
 
 
 async def test_abandoned_acquire_in_the_backlog_is_dropped(servers: Servers, tenure: Tenure, client: Client) -> None:

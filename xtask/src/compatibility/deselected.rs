@@ -12,7 +12,7 @@ s/rotate_key(name, Some(Duration::ZERO))/rotate_key(name, { let mut it = tenure:
 
 /// A script for `sed`. The Python test of the manual expects tokens from 1, as format version 10 has them.
 pub(super) const PYTHON_MANUAL_FORMAT: &str =
-    r#"s/start("--durability", "memory"/&, "--format-version", "10"/"#;
+    r#"s/start(.--durability., .memory./&, "--format-version", "10"/"#;
 
 /// Python tests of behaviour that 0.8.0 has changed: see CHANGELOG.md.
 pub(super) const OUTDATED_PYTHON_TESTS: &[&str] = &[
