@@ -5,9 +5,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use tenure_core::{
-    Acquire, Agreement, Answer, Break, Cancel, Command, Granted, HandOver, Lease, LeaseRecord,
-    Life, NameScope, Owner, Reason, Refusal, Release, Renew, RequestId, RequestName, SessionHandle,
-    StatedState, Statement, SubmitError, Target,
+    Acquire, Agreement, Answer, Break, Cancel, Command, Ended, Granted, HandOver, Lease,
+    LeaseRecord, Life, NameScope, Owner, Reason, Refusal, Release, Renew, RequestId, RequestName,
+    SessionHandle, Settled, StatedState, Statement, SubmitError, Target,
 };
 use tenure_database::{Database, Scope};
 use tenure_store::StoreError;
@@ -91,6 +91,28 @@ async fn break_one(coordinator: &Database, lock: &str) {
     let breaking =
         Break { caller: caller(), scope: NameScope::All, name: name(lock), reason, token: None };
     coordinator.submit(Command::Break(Box::new(breaking))).await.unwrap();
+}
+
+/// Clients send a new request after that. They would take `Lost` for the end of a grant that they never had.
+#[tokio::test(start_paused = true)]
+async fn request_is_finished_if_a_lock_is_broken_before_the_grant() {
+    for is_noticed_while_waiting in [false, true] {
+        let one = coordinator(&store(), Scope::All).await;
+        let held = take(&one, for_long(acquire("b", Duration::ZERO))).await;
+        let (_, outcome) = queue(&one, Acquire { life: Life::Own(TTL), ..both(None) }).await;
+        break_one(&one, "a").await;
+        if !is_noticed_while_waiting {
+            release(&one, &held).await;
+        }
+        let Ok(Settled::Refused(refusal)) = outcome.await else { panic!("not refused") };
+        assert!(
+            matches!(
+                *refusal,
+                Refusal::RequestFinished { ended: Ended::Broken, force: Some(_), .. }
+            ),
+            "{refusal:?}"
+        );
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -27,8 +27,9 @@ use futures::future::join_all;
 use parking_lot::Mutex;
 use tenure_core::marks::is_redis_lease;
 use tenure_core::{
-    Acquire, Answer, Attributes, Command, Granted, Life, LockName, Queued, Refusal, Renew,
-    RequestId, RequestName, SessionHandle, Settled, SubmitError, Superseded, Target, limits,
+    Acquire, Answer, Attributes, Command, Ended, Granted, Life, LockName, Lost, LostReason, Queued,
+    Refusal, Renew, RequestId, RequestName, SessionHandle, Settled, SubmitError, Superseded,
+    Target, limits,
 };
 use tenure_runtime::Moment;
 use tokio::sync::oneshot;
@@ -214,7 +215,7 @@ impl Locks {
         let held = &acquire.names[..acquire.held];
         let visit = self.visit(held, step, renewal, |_, _| OnRefusal::Stop).await?;
         acquire.valid_until = visit.valid_until.unwrap_or_default();
-        Ok(visit.refusal.map_or(Ok(()), |(_, refusal)| Err(refusal)))
+        Ok(visit.refusal.map_or(Ok(()), |(_, refusal)| Err(Box::new(refusal_of_acquire(*refusal)))))
     }
 
     fn queued_reply(
@@ -325,7 +326,7 @@ impl Locks {
             // Without a wait, an earlier attempt can only have had an unknown outcome, and then the client cancels.
             Refusal::Held(_) => !acquire.request.wait.is_zero(),
             Refusal::TimedOut(_) | Refusal::Deadlock(_) => true,
-            Refusal::Lost(_) | Refusal::RequestFinished { .. } => true,
+            Refusal::RequestFinished { .. } => true,
             // The ID may belong to another request, or the session to another client.
             _ => false,
         };
@@ -479,4 +480,17 @@ impl MultiLockAcquire {
 fn cancelled() -> Refusal {
     let ended = tenure_core::Ended::Cancelled;
     Refusal::RequestFinished { ended, token: None, force: None }
+}
+
+/// A request that loses one of its locks before the grant has ended, which is also what its repetition would get.
+fn refusal_of_acquire(of_renewal: Refusal) -> Refusal {
+    let Refusal::Lost(Lost { reason, token, .. }) = of_renewal else { return of_renewal };
+    let ended = match reason {
+        LostReason::Expired => Ended::Expired,
+        LostReason::SessionEnded(_) => Ended::SessionEnded,
+        LostReason::Broken(_) => Ended::Broken,
+        LostReason::HandedOver => Ended::HandedOver,
+        LostReason::Unknown => Ended::Over,
+    };
+    Refusal::RequestFinished { ended, token, force: reason.force().cloned() }
 }
