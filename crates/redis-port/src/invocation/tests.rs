@@ -202,15 +202,14 @@ async fn exactly_one_of_two_rivals_wins() {
     ];
     for storage in STORAGES {
         let fixture = Fixture::new(storage, &[]).await;
-        let pairs = (0..50).flat_map(|n| {
+        let commands = (0..50).flat_map(|n| {
             rivals.as_flattened().iter().map(move |it| it.replace('#', &n.to_string()))
         });
-        for pair in fixture.run_together(pairs.collect()).await.chunks(2) {
-            assert_eq!(
-                pair.iter().filter(|it| **it == Reply::Integer(1)).count(),
-                1,
-                "{storage:?}"
-            );
+        // Hundreds at once would keep the only thread from renewing the enrollments in time.
+        for pair in Vec::from_iter(commands).chunks(2) {
+            let replies = fixture.run_together(pair.to_vec()).await;
+            let winners = replies.iter().filter(|it| **it == Reply::Integer(1));
+            assert_eq!(winners.count(), 1, "{storage:?}: {pair:?}");
         }
     }
 }
