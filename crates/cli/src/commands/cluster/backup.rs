@@ -35,7 +35,7 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
     /// Start tokens above N times 2^46 (1 to 127). Needed only if lost tokens are above the date in microseconds, for
-    /// example because a clock was set back
+    /// example because a clock was set back, or with format version 10
     #[arg(long, value_name = "N")]
     epoch: Option<u64>,
 }
