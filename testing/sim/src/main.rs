@@ -20,13 +20,14 @@ struct Arguments {
     lines: usize,
 }
 
-const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--restores] [--unsynced] [--crowded] [--clocks-apart N] [--calm | --minority | --one-fault] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--roster] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
+const USAGE: &str = "tenure-sim [--seed N] [--seeds COUNT] [--stale] [--lost-writes] [--restores] [--old-primary] [--unsynced] [--crowded] [--clocks-apart N] [--calm | --minority | --one-fault] [--single] [--nested | --jobs | --redis-keys | --tables | --resources] [--roster] [--cluster NODES] [--growing] [--lost-disks] [--injected-bug NAME] [--all-lines]
 
   --seed N              replays one seed and shows the end of its trace
   --seeds COUNT         runs this many seeds, beginning with --seed or 0
   --stale               the database may return stale reads
   --lost-writes         the database goes back in time or loses records; with --calm, clients must notice in time
   --restores            the database goes back in time, and the servers restore it; with --one-fault, all of them stay up
+  --old-primary         with --restores --one-fault: the old primary goes on serving some servers
   --unsynced            the database shows commits before they are durable, and loses them in crashes
   --crowded             many clients share few connections to the database, and form batches
   --clocks-apart N      largest error of a clock's rate, in millionths; the rules allow for 5000
@@ -71,6 +72,7 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
             "--stale" => arguments.plan.stale_reads = true,
             "--lost-writes" => arguments.plan.lost_writes = true,
             "--restores" => arguments.plan.restores = true,
+            "--old-primary" => arguments.plan.old_primary = true,
             "--unsynced" => arguments.plan.unsynced_commits = true,
             "--crowded" => arguments.plan.crowded = true,
             "--lost-disks" => arguments.plan.lost_disks = true,
@@ -93,6 +95,11 @@ fn arguments(mut words: impl Iterator<Item = String>) -> Result<Arguments, Strin
     }
     if (arguments.plan.lost_disks || arguments.plan.grows) && arguments.plan.nodes < Some(3) {
         return Err("--lost-disks and --growing need a cluster of at least three nodes".to_owned());
+    }
+    if arguments.plan.old_primary
+        && !(arguments.plan.restores && arguments.plan.faults == FaultLevel::OneFault)
+    {
+        return Err("--old-primary needs --restores and --one-fault".to_owned());
     }
     if arguments.plan.unsynced_commits && (arguments.plan.lost_writes || arguments.plan.restores) {
         return Err("--unsynced excludes --lost-writes and --restores".to_owned());

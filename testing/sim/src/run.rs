@@ -56,6 +56,7 @@ pub fn run(seed: u64, plan: &Plan, traced: bool) -> Report {
     let checker = Checker::new(world.clone(), factory.clone());
     match plan.faults {
         FaultLevel::None => checker.expect_punctuality(),
+        FaultLevel::OneFault if plan.old_primary => {}
         FaultLevel::Minority | FaultLevel::OneFault => checker.expect_liveness(),
         FaultLevel::All => {}
     }

@@ -8,11 +8,12 @@
 mod disk;
 mod driver;
 mod faults;
+mod old_primary;
 mod table;
 mod watch;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -22,13 +23,13 @@ use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tenure_store::{
     Capabilities, Change, Cursor, Event, Expected, Found, Key, KeyWrite, Listed, Page, Position,
-    Prefix, Reads, Revision, Store, StoreError, Survives, Topic, VALUE_BYTES_MAX, WatchError,
-    Written,
+    Prefix, Reads, Store, StoreError, Survives, Topic, VALUE_BYTES_MAX, WatchError, Written,
 };
 use tokio::sync::{Notify, broadcast, oneshot};
 
 pub use disk::{DRIVER_BUGS, DriverBug};
 pub use faults::Faults;
+pub(crate) use old_primary::OldPrimary;
 pub use table::Commit;
 
 use crate::wire::Wires;
@@ -48,7 +49,9 @@ pub struct SimStore(Arc<Inner>, Arc<Driver>);
 struct Inner {
     world: World,
     wires: Arc<Wires>,
-    table: Mutex<Table>,
+    table: Arc<Mutex<Table>>,
+    /// The drivers of all processes.
+    drivers: Mutex<Vec<Weak<Driver>>>,
     disk: Mutex<Disk>,
     faults: Mutex<Faults>,
     /// If not, the position or order of a change says nothing about other keys.
@@ -67,11 +70,12 @@ impl SimStore {
         faults: Faults,
         witness: impl Fn(&Commit) + Send + Sync + 'static,
     ) -> Self {
-        let table = Mutex::new(Table::new(faults.counts_per_key));
+        let table = Arc::new(Mutex::new(Table::new(faults.counts_per_key)));
         Self::with_new_driver(Arc::new(Inner {
             wires: Wires::new(world.clone()),
             world,
             table,
+            drivers: Mutex::default(),
             disk: Mutex::default(),
             shows_all_changes: faults.swallowed == 0,
             faults: Mutex::new(faults),
@@ -110,7 +114,7 @@ impl SimStore {
     pub(crate) fn fail_over_shard(&self, lag: Duration, is_hit: impl Fn(&Key) -> bool) {
         let lag = u64::try_from(lag.as_micros()).expect("a span of a run");
         let now = self.0.world.now();
-        self.0.table.lock().fail_over(now.saturating_sub(lag), now, is_hit);
+        self.0.table.lock().fail_over(now.saturating_sub(lag), is_hit);
         self.0.news.notify_waiters();
     }
 
@@ -132,17 +136,29 @@ impl SimStore {
     /// The driver has a pool if the database resembles those with SQL.
     fn with_new_driver(inner: Arc<Inner>) -> Self {
         let has_pool = inner.faults.lock().counts_per_key;
-        let driver = Driver::new(inner.world.clone(), inner.wires.clone(), has_pool);
-        SimStore(inner, Arc::new(driver))
+        let driver = Arc::new(Driver::new(inner.world.clone(), inner.wires.clone(), has_pool));
+        inner.drivers.lock().push(Arc::downgrade(&driver));
+        SimStore(inner, driver)
     }
 
     fn faults(&self) -> Faults {
         self.0.faults.lock().clone()
     }
 
-    /// A call has reached the database.
+    /// That of the primary which this driver reaches.
+    fn table(&self) -> Arc<Mutex<Table>> {
+        self.1.old_primary.lock().clone().unwrap_or_else(|| self.0.table.clone())
+    }
+
+    /// A call has reached the database. A lower floor than the driver knows is that of a former primary.
     fn notice_failover(&self) {
-        *self.1.noticed_floor.lock() = self.0.table.lock().failover_floor;
+        let (table, mut noticed) = (self.table(), self.1.noticed_floor.lock());
+        if table.lock().failover_floor < *noticed {
+            self.0.world.count("former primaries met");
+            table.lock().raise_floor_above(*noticed);
+            self.0.news.notify_waiters();
+        }
+        *noticed = table.lock().failover_floor;
     }
 
     fn commit(&self, write: &KeyWrite) -> Written {
@@ -152,7 +168,7 @@ impl SimStore {
             return Written::Conflict;
         }
         let now = self.0.world.now();
-        let committed = self.0.table.lock().write(key, value.as_ref(), *expected, now);
+        let committed = self.table().lock().write(key, value.as_ref(), *expected, now);
         let Some(commit) = committed else {
             self.0.world.count("conflicts");
             return Written::Conflict;
@@ -252,7 +268,7 @@ impl SimStore {
             world.sleep(outcome.before).await;
             let as_of = world.now().saturating_sub(outcome.behind);
             store.notice_failover();
-            let seen = look(&store.0.table.lock(), as_of);
+            let seen = look(&store.table().lock(), as_of);
             let skips_sync = faults.driver_bug == Some(DriverBug::ReadsUnsynced);
             let may_return = skips_sync || store.sync().await;
             world.sleep(outcome.after).await;
@@ -364,7 +380,8 @@ impl Store for SimStore {
 
     /// The cursor is from before the read, and the two halves of a page are from different moments.
     async fn list(&self, prefix: &Prefix, page: Page) -> Result<Listed, StoreError> {
-        let cursor = table::cursor(self.reportable_places());
+        let places = self.reportable_places();
+        let cursor = self.table().lock().cursor(places);
         let looked = prefix.clone();
         let (half, after) = (page.limit / 2, page.after);
         let first = self.read(move |table, _| table.page(&looked, after.as_ref(), half)).await?;
@@ -382,7 +399,7 @@ impl Store for SimStore {
         if !self.0.shows_all_changes {
             return Ok(None);
         }
-        self.read(|table, _| Some(table::cursor(table.places()))).await
+        self.read(|table, _| Some(table.cursor(table.places()))).await
     }
 
     fn position(&self, cursor: &Cursor) -> Position {
@@ -394,7 +411,7 @@ impl Store for SimStore {
         prefix: Prefix,
         from: Cursor,
     ) -> BoxStream<'static, Result<Change, WatchError>> {
-        watch::watch(self.clone(), prefix, &from)
+        watch::watch(self.clone(), prefix, from)
     }
 
     async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {
@@ -415,11 +432,6 @@ impl Store for SimStore {
     fn subscribe(&self, topics: Vec<Topic>) -> BoxStream<'static, Event> {
         watch::listen(self.0.messages.subscribe(), topics).boxed()
     }
-}
-
-/// The position of a change in the order of all, as a revision of its key.
-fn revision(order: u64) -> Revision {
-    Revision::new(order)
 }
 
 #[cfg(test)]

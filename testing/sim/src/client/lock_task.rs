@@ -26,6 +26,8 @@ pub struct TaskLimits {
     pub has_grace: bool,
     /// Whether tasks have [companions](Companion).
     pub has_companions: bool,
+    /// If set, the holder of a raw lease ignores a renewal that succeeds when less than this is left of its validity.
+    pub renewal_margin: Option<Duration>,
 }
 
 impl TaskLimits {
@@ -33,7 +35,14 @@ impl TaskLimits {
     pub fn short(many: bool) -> Self {
         let seconds = Duration::from_secs;
         let ttls = seconds(1)..=seconds(6);
-        TaskLimits { ttls, holds_for: seconds(5), many, has_grace: false, has_companions: true }
+        TaskLimits {
+            ttls,
+            holds_for: seconds(5),
+            many,
+            has_grace: false,
+            has_companions: true,
+            renewal_margin: None,
+        }
     }
 
     /// The default TTL of the library, and tasks that outlast it.

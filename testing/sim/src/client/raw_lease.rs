@@ -27,8 +27,9 @@ impl Client {
         self.journal.lock().task = None;
         let lease = grant.lease.expect("a grant contains its lease");
         if task.ending == Ending::HandOver {
-            self.shorten(task, &tokens, lease).await;
-            self.renew_after_shortening(tenure, task, &tokens, lease).await;
+            let until = until.min(self.node.now() + sure(task.ttl / 2));
+            self.shorten(task, &tokens, lease, until).await;
+            self.renew_after_shortening(tenure, task, &tokens, lease, until).await;
         }
         if task.ending == Ending::Forget {
             self.deployment.world.count("grants forgotten");
@@ -47,8 +48,12 @@ impl Client {
         }
     }
 
+    fn trusts_renewal(&self, valid_until: u64) -> bool {
+        self.limits.renewal_margin.is_none_or(|it| self.node.now() + micros(it) < valid_until)
+    }
+
     /// Halves the TTL as the Redis port would: the library has no call for that.
-    async fn shorten(&self, task: &LockTask, tokens: &Tokens, lease: Lease) {
+    async fn shorten(&self, task: &LockTask, tokens: &Tokens, lease: Lease, valid_until: u64) {
         let server = match self.url {
             Url::One(server) => server,
             Url::All | Url::Balancer => self.number % self.deployment.shared_servers(),
@@ -76,6 +81,7 @@ impl Client {
         if let Ok(Answer::Renewed(renewed)) =
             self.deployment.ask(&self.node, server, patience, command).await
             && renewed.locks.len() == tokens.len()
+            && self.trusts_renewal(valid_until)
         {
             self.deployment.world.count("grants shortened");
             self.believe(&task.wants, tokens, None, began + sure(renewed.expires_in));
@@ -89,9 +95,12 @@ impl Client {
         task: &LockTask,
         tokens: &Tokens,
         lease: Lease,
+        valid_until: u64,
     ) {
         let began = self.node.now();
-        if let Ok(renewed) = tenure.raw().renew(lease, Some(task.ttl), None).await {
+        if let Ok(renewed) = tenure.raw().renew(lease, Some(task.ttl), None).await
+            && self.trusts_renewal(valid_until)
+        {
             self.believe(&task.wants, tokens, None, began + micros(renewed.valid_for.get()));
             self.node.sleep(task.holds_for).await;
         }

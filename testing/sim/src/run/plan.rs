@@ -47,6 +47,8 @@ pub struct Plan {
     /// Whether the database loses its last writes in failovers, and reports that. Then no lock may have two holders. With
     /// [`FaultLevel::OneFault`], all servers stay up, no holder may stop, and no job may run twice.
     pub restores: bool,
+    /// With restores and [`FaultLevel::OneFault`]: whether the old primary goes on serving some servers. Then holders may stop.
+    pub old_primary: bool,
     /// Whether the database shows commits before they are durable, and crashes while its disk hangs.
     pub unsynced_commits: bool,
     /// Whether many clients share few connections to a slow database, so that their requests form batches.
@@ -84,6 +86,7 @@ impl Default for Plan {
             stale_reads: false,
             lost_writes: false,
             restores: false,
+            old_primary: false,
             unsynced_commits: false,
             crowded: false,
             lost_disks: false,
@@ -134,6 +137,7 @@ pub(super) struct Drawn {
     /// Whether a lost write can be a deleted record. With other faults, a server that has missed the record's creation
     /// could then repeat a token.
     pub(super) deletes_records: bool,
+    pub(super) has_old_primary: bool,
     /// The longest time between two silences of servers.
     pub(super) silences: Option<Duration>,
     /// The same for actions of an operator.
@@ -170,6 +174,7 @@ impl Plan {
             (self.stale_reads, "--stale"),
             (self.lost_writes, "--lost-writes"),
             (self.restores, "--restores"),
+            (self.old_primary, "--old-primary"),
             (self.unsynced_commits, "--unsynced"),
             (self.crowded, "--crowded"),
             (self.lost_disks, "--lost-disks"),
@@ -221,7 +226,7 @@ impl Plan {
             scopes,
             clients: self.draw_clients(rng),
             tasks: u32::try_from(rng.between(3, 8)).expect("a few") * self.tasks_factor(),
-            limits: self.task_limits(),
+            limits: TaskLimits { renewal_margin: self.renewal_margin(), ..self.task_limits() },
             library_bug: self.library_bug,
             workload: self.workload,
             lasts: seconds(if is_live { 60 } else { 90 }) + long_rest.unwrap_or_default() + dark,
@@ -239,6 +244,7 @@ impl Plan {
             lost_writes: self.time_between_losses(),
             database_crashes: (self.unsynced_commits && has_faults).then_some(seconds(10)),
             deletes_records: !has_faults && !self.restores,
+            has_old_primary: self.old_primary,
             crashes: every(rng, [0, 15, 40]),
             client_crashes: every(rng, [0, 0, 20]),
             outages: every(rng, if self.nodes.is_some() { [0, 8, 25] } else { [0, 0, 40] }),
@@ -255,6 +261,15 @@ impl Plan {
 
     pub(super) fn loses_writes(&self) -> bool {
         self.lost_writes || self.restores
+    }
+
+    /// The promise after lost writes does not cover a renewal at a server that has missed the expiry of the grant.
+    fn renewal_margin(&self) -> Option<Duration> {
+        match self.faults {
+            FaultLevel::OneFault if self.old_primary => Some(Duration::from_secs(10)),
+            FaultLevel::All if self.restores => Some(Duration::ZERO),
+            _ => None,
+        }
     }
 
     /// The runs with one fault at a time have their own schedule. With restores, most pauses must have time to end.

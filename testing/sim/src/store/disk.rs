@@ -72,7 +72,7 @@ impl SimStore {
 
     /// The number of commits that a watch may report.
     pub(super) fn reportable_places(&self) -> usize {
-        let places = self.0.table.lock().places();
+        let places = self.table().lock().places();
         match self.faults().driver_bug {
             Some(DriverBug::WatchesUnsynced) => places,
             _ => places - self.0.disk.lock().unsynced.len(),

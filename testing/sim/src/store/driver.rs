@@ -6,6 +6,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_store::PING_WAIT;
 
+use super::table::Table;
 use crate::wire::{Wire, WireState, Wires};
 use crate::world::World;
 
@@ -22,6 +23,8 @@ pub(super) struct Driver {
     connections: Mutex<Vec<Arc<Wire>>>,
     /// The failover floor when a call last reached the database.
     pub(super) noticed_floor: Mutex<u64>,
+    /// Set while its calls reach a former primary.
+    pub(super) old_primary: Mutex<Option<Arc<Mutex<Table>>>>,
 }
 
 impl Driver {
@@ -32,6 +35,7 @@ impl Driver {
             has_pool,
             connections: Mutex::default(),
             noticed_floor: Mutex::default(),
+            old_primary: Mutex::default(),
         }
     }
 

@@ -6,8 +6,6 @@ use std::ops::{Bound, Range};
 use bytes::Bytes;
 use tenure_store::{Change, Cursor, Expected, Found, Key, Prefix, Revision, Versioned};
 
-use super::revision;
-
 /// One committed write, as the checks get it.
 #[derive(Clone, Debug)]
 pub struct Commit {
@@ -24,6 +22,7 @@ pub struct Commit {
 }
 
 /// Rows with their history.
+#[derive(Clone)]
 pub(super) struct Table {
     /// The history of each key, oldest first. A deletion is an entry, too.
     keys: BTreeMap<Key, Vec<Entry>>,
@@ -32,10 +31,9 @@ pub(super) struct Table {
     last: u64,
     /// Revisions after the last failover are above this.
     pub(super) failover_floor: u64,
-    /// The number of commits before that failover. Watches cannot continue from before it.
-    pub(super) failover_place: usize,
 }
 
+#[derive(Clone)]
 struct Entry {
     at: u64,
     value: Option<Bytes>,
@@ -50,25 +48,33 @@ impl Table {
             counts_per_key,
             last: 0,
             failover_floor: 0,
-            failover_place: 0,
         }
     }
 
-    /// Loses the writes after a true time, lets revisions jump and refuses all earlier cursors, as the drivers do.
-    pub(super) fn fail_over(
-        &mut self,
-        replicated_until: u64,
-        at: u64,
-        is_hit: impl Fn(&Key) -> bool,
-    ) {
-        const JUMP: u64 = 1 << 24;
+    /// Loses the writes after a true time.
+    pub(super) fn fail_over(&mut self, replicated_until: u64, is_hit: impl Fn(&Key) -> bool) {
         for (_, past) in self.keys.iter_mut().filter(|(key, _)| is_hit(key)) {
             past.retain(|entry| entry.at <= replicated_until);
         }
-        // A watch that has seen all changes must fall behind, too.
-        self.write(&Key::new("failover").expect("is a key"), None, Expected::Absent, at);
-        self.last += JUMP;
-        (self.failover_floor, self.failover_place) = (self.last, self.changes.len());
+        self.raise_floor_above(self.last);
+    }
+
+    /// Lets revisions jump, and refuses all earlier cursors, as the drivers do after a loss.
+    pub(super) fn raise_floor_above(&mut self, known: u64) {
+        const JUMP: u64 = 1 << 24;
+        self.last = self.last.max(known) + JUMP;
+        self.failover_floor = self.last;
+    }
+
+    /// A position in the order of all commits, as a cursor.
+    pub(super) fn cursor(&self, place: usize) -> Cursor {
+        Cursor::new((self.failover_floor + place as u64).to_string())
+    }
+
+    /// `None`: the cursor is from before a failover, or from another primary.
+    pub(super) fn place_of(&self, cursor: &Cursor) -> Option<usize> {
+        let place = cursor.as_str().parse::<u64>().ok()?.checked_sub(self.failover_floor)?;
+        usize::try_from(place).ok().filter(|place| *place <= self.places())
     }
 
     /// Undoes the last commit, so that the next one can get its revision.
@@ -108,7 +114,7 @@ impl Table {
         let general = general.max(self.failover_floor);
         match past[..known].last() {
             Some(Entry { value: Some(value), order, .. }) => {
-                Found::Row(Versioned { value: value.clone(), revision: revision(*order) })
+                Found::Row(Versioned { value: value.clone(), revision: Revision::new(*order) })
             }
             Some(Entry { value: None, order, .. }) => Found::Absent { floor: general.max(*order) },
             None => Found::Absent { floor: general },
@@ -141,13 +147,13 @@ impl Table {
         let change = Change {
             key: key.clone(),
             value: value.cloned(),
-            revision: revision(order),
+            revision: Revision::new(order),
             previous: Some(previous),
-            cursor: cursor(place),
+            cursor: self.cursor(place),
         };
         self.changes.push((at, change));
         let (key, value) = (key.clone(), value.cloned());
-        Some(Commit { key, value, revision: revision(order), place, at })
+        Some(Commit { key, value, revision: Revision::new(order), place, at })
     }
 
     /// Rows after a key, and whether there are more.
@@ -196,10 +202,5 @@ impl Table {
 
 fn row(past: &[Entry]) -> Option<Versioned> {
     let entry = past.last()?;
-    Some(Versioned { value: entry.value.clone()?, revision: revision(entry.order) })
-}
-
-/// A position in the order of all commits, as a cursor.
-pub(super) fn cursor(place: usize) -> Cursor {
-    Cursor::new(place.to_string())
+    Some(Versioned { value: entry.value.clone()?, revision: Revision::new(entry.order) })
 }

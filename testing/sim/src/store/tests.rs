@@ -70,7 +70,7 @@ fn lost_write_may_take_effect_after_its_error() {
 #[test]
 fn a_watch_shows_every_change_in_order() {
     with(3, Faults { crawl: 500, ..Faults::none() }, |store| async move {
-        let mut changes = store.watch(Prefix::new("").unwrap(), table::cursor(0));
+        let mut changes = store.watch(Prefix::new("").unwrap(), Cursor::new("0".to_owned()));
         for name in ["a", "b", "c"] {
             let value = Some(Bytes::from_static(b"1"));
             store.write_if(&key(name), value, Expected::Absent).await.unwrap();

@@ -17,21 +17,16 @@ const CUT_OFF_MAX: Duration = Duration::from_secs(20);
 struct Watch {
     store: SimStore,
     prefix: Prefix,
-    at: usize,
+    at: Cursor,
 }
 
 /// The stream of [`tenure_store::Store::watch`].
 pub(super) fn watch(
     store: SimStore,
     prefix: Prefix,
-    from: &Cursor,
+    from: Cursor,
 ) -> BoxStream<'static, Result<Change, WatchError>> {
-    let at = from.as_str().parse::<usize>().ok();
-    let state = at.map(|at| Watch { store, prefix, at });
-    if state.is_none() {
-        return stream::once(async { Err(WatchError::Resync) }).boxed();
-    }
-    stream::unfold(state, |state| async {
+    stream::unfold(Some(Watch { store, prefix, at: from }), |state| async {
         let mut watch = state?;
         let shown = watch.next().await;
         let goes_on = shown.is_ok();
@@ -46,12 +41,11 @@ impl Watch {
             let store = self.store.clone();
             // Registered before the table is read, so that no change between the two is missed.
             let news = pin!(store.0.news.notified());
-            if self.at < store.0.table.lock().failover_place {
-                return Err(WatchError::Resync);
-            }
-            let places = self.at..store.reportable_places();
-            let (next, place) = store.0.table.lock().next(&self.prefix, places);
-            self.at = place;
+            let table = store.table();
+            let from = table.lock().place_of(&self.at).ok_or(WatchError::Resync)?;
+            let places = from..store.reportable_places();
+            let (next, place) = table.lock().next(&self.prefix, places);
+            self.at = table.lock().cursor(place);
             let Some((committed, change)) = next else {
                 news.await;
                 continue;

@@ -31,6 +31,12 @@ fn no_holder_stops_while_all_servers_stay_up() {
 }
 
 #[test]
+fn no_lock_has_two_holders_beside_an_old_primary() {
+    let plan = Plan { old_primary: true, ..with_all_servers_up() };
+    all_hold(300, &plan).often_have(&["failovers beside an old primary", "former primaries met"]);
+}
+
+#[test]
 fn no_job_runs_twice_while_all_servers_stay_up() {
     let plan = Plan { workload: WorkloadKind::Jobs, ..with_all_servers_up() };
     all_hold(200, &plan).often_have(&["failovers"]);

@@ -8,12 +8,14 @@ use super::super::plan::Drawn;
 use super::super::state::{RunState, crash, rest, start_server};
 use crate::deployment::Deployment;
 use crate::engine::Scope;
-use crate::store::SimStore;
+use crate::store::{OldPrimary, SimStore};
 
 /// The writes of this long can be lost in a failover.
 const REPLICA_LAG_MAX: Duration = Duration::from_secs(5);
 /// A second failover comes within this time, and so during the recovery from the first.
 const SECOND_FAILOVER_MAX: Duration = Duration::from_millis(100);
+/// How long an old primary may go on serving: ten seconds on the slowest clock would be too long.
+const OLD_PRIMARY_MAX: Duration = Duration::from_millis(9_800);
 
 /// How often the checker compares the clients with the storage.
 const COMPARISON_INTERVAL: Duration = Duration::from_millis(100);
@@ -103,6 +105,28 @@ pub(super) async fn fail_over_once(
         world.sleep(world.with_rng(|rng| rng.span(Duration::ZERO, SECOND_FAILOVER_MAX))).await;
     }
     world.sleep(stall - before).await;
+}
+
+/// The old primary goes on serving some servers. In half of the cases, servers then change between the two primaries.
+pub(super) async fn fail_over_beside_old_primary(
+    deployment: &Deployment,
+    store: &SimStore,
+    drawn: &Drawn,
+) {
+    let (world, old_primary) = (&deployment.world, OldPrimary::new(store));
+    fail_over(deployment, store, drawn);
+    world.count("failovers beside an old primary");
+    deployment.checker.writes_lost(&store.versions());
+    let span =
+        world.with_rng(|rng| rng.span(Duration::ZERO, OLD_PRIMARY_MAX * 2)).min(OLD_PRIMARY_MAX);
+    let turns = world.with_rng(|rng| *rng.pick(&[1, 1, 2, 4]));
+    for _ in 0..turns {
+        world.log(|| "some servers reach the old primary".to_owned());
+        old_primary.serve(500);
+        world.sleep(span / turns).await;
+    }
+    world.log(|| "the old primary has stopped".to_owned());
+    old_primary.serve(0);
 }
 
 async fn compare_regularly(deployment: Deployment) {

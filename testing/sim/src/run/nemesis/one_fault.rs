@@ -81,6 +81,9 @@ pub(super) fn repeat(state: &RunState) {
             let server = deployment.last_used();
             world.log(|| format!("fault: {fault:?}, span {span:?}, server {server}"));
             match fault {
+                _ if drawn.has_old_primary => {
+                    lost_writes::fail_over_beside_old_primary(&deployment, &store, &drawn).await;
+                }
                 _ if drawn.faults.reports_losses => {
                     lost_writes::fail_over_once(&deployment, &store, &drawn, span / 2).await;
                 }
