@@ -191,7 +191,7 @@ impl Scheduler {
 }
 
 /// Runs a call in a task, which continues if this future is dropped.
-async fn run_detached<T: Send + 'static>(
+pub(crate) async fn run_detached<T: Send + 'static>(
     runtime: &dyn Runtime,
     call: impl Future<Output = T> + Send + 'static,
 ) -> Result<T, StoreError> {

@@ -1,5 +1,6 @@
 //! Opens sessions.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{
@@ -18,7 +19,7 @@ impl Sessions {
     /// Opens a session. If the client chose a request id, the session's id and secret are derived from it, so that a
     /// repeated request finds the session at any coordinator.
     pub(crate) async fn open(
-        &self,
+        self: &Arc<Self>,
         flows: &Flows,
         open: &OpenSession,
     ) -> Result<Answer, SubmitError> {
@@ -88,7 +89,7 @@ impl Sessions {
     }
 
     async fn reopened(
-        &self,
+        self: &Arc<Self>,
         flows: &Flows,
         handle: SessionHandle,
         open: &OpenSession,

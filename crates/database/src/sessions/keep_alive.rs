@@ -1,5 +1,6 @@
 //! Keep-alives extend sessions: each raises a counter in the record.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use tenure_core::{LostGrant, SessionEnd, SessionHandle, SessionId, SubmitError, Unready};
@@ -10,7 +11,7 @@ use crate::conditional_write::WriteOutcome;
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
 use crate::scheduler::delays::Round;
-use crate::scheduler::{Activity, Flow, Flows};
+use crate::scheduler::{Activity, Flow, Flows, run_detached};
 use crate::sessions::entry::{SessionEntry, SessionValidity, unmatchable_secret};
 use crate::sessions::record::SessionRecord;
 use crate::sessions::{SessionError, Sessions};
@@ -50,7 +51,7 @@ impl Sessions {
 
     /// Extends a session by a keep-alive. Returns until when the client may consider it valid, and its TTL.
     pub(crate) async fn extend(
-        &self,
+        self: &Arc<Self>,
         flows: &Flows,
         handle: &SessionHandle,
         sharing: Sharing,
@@ -59,22 +60,37 @@ impl Sessions {
             .await
             .map_err(SessionError::Submit)?
             .map_err(SessionError::Ended)?;
-        let is_of_round = flows.most_urgent().activity == Activity::KeepAliveRound;
-        let own = self.keep_alive_flow(handle.id).into();
-        self.write_keep_alive(if is_of_round { flows } else { &own }, handle.id, sharing).await
+        let of_round =
+            Some(flows.most_urgent()).filter(|it| it.activity == Activity::KeepAliveRound);
+        let flow = of_round.unwrap_or_else(|| self.keep_alive_flow(handle.id));
+        self.keep_alive_detached(flow, handle.id, sharing).await
     }
 
     /// Like [`Self::extend`], for a client that has proved its identity by something other than the session's secret.
     pub(crate) async fn extend_unchecked(
-        &self,
+        self: &Arc<Self>,
         id: SessionId,
     ) -> Result<(Moment, Duration), SessionError> {
-        self.write_keep_alive(&self.keep_alive_flow(id).into(), id, Sharing::LaterWrite).await
+        self.keep_alive_detached(self.keep_alive_flow(id), id, Sharing::LaterWrite).await
     }
 
     /// For all that holds the `keep_alive_mutex` of a session, because its keep-alives wait for that.
     pub(super) fn keep_alive_flow(&self, id: SessionId) -> Flow {
         Flow { key: self.live.lock().key_of(id).cloned(), ..Flow::KEEP_ALIVE }
+    }
+
+    /// It goes on if its caller leaves. Otherwise nobody would note the new revision, and the next keep-alive would conflict.
+    /// Over a slow database, its client would leave, too, and so on.
+    async fn keep_alive_detached(
+        self: &Arc<Self>,
+        flow: Flow,
+        id: SessionId,
+        sharing: Sharing,
+    ) -> Result<(Moment, Duration), SessionError> {
+        let sessions = self.clone();
+        let keep_alive = async move { sessions.write_keep_alive(&flow.into(), id, sharing).await };
+        let result = run_detached(&*self.context.runtime, keep_alive).await;
+        result.map_err(|_| SessionError::Submit(SubmitError::Unknown))?
     }
 
     async fn write_keep_alive(
@@ -144,7 +160,7 @@ impl Sessions {
 
     /// Confirms that a session is alive by a recent keep-alive of this coordinator. Writes one if necessary.
     pub(crate) async fn ensure_alive(
-        &self,
+        self: &Arc<Self>,
         flows: &Flows,
         handle: &SessionHandle,
     ) -> Result<SessionValidity, SessionError> {
@@ -165,7 +181,7 @@ impl Sessions {
 
     /// Like [`Self::ensure_alive`], for a client that has proved its identity by something other than the session's secret.
     pub(crate) async fn ensure_alive_unchecked(
-        &self,
+        self: &Arc<Self>,
         id: SessionId,
     ) -> Result<SessionValidity, SessionError> {
         let entry = self.entry(id);

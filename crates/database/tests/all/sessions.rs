@@ -6,8 +6,10 @@ use std::time::Duration;
 use tenure_core::{Answer, Command, EndSession, EndedBy, Refusal, SessionEnd};
 use tenure_database::Scope;
 use tenure_store::{Memory, Store};
+use tokio::time::timeout;
 
 use crate::fixture::*;
+use crate::pooled_store::PooledStore;
 
 #[tokio::test(start_paused = true)]
 async fn lock_of_a_session_without_keep_alives_goes_to_the_next_waiter() {
@@ -37,6 +39,20 @@ async fn session_lives_and_costs_one_write_for_each_keep_alive() {
     assert_eq!(coordinator.metrics().writes() - writes, 6);
     let view = coordinator.session(session.id).await.expect("is read").expect("lives");
     assert_eq!(view.grants.len(), 20);
+}
+
+/// A client gives up the copy of a late keep-alive as soon as the original is answered.
+#[tokio::test(start_paused = true)]
+async fn keep_alive_whose_client_has_left_does_not_delay_the_next_one() {
+    let call_time = Duration::from_secs(1);
+    let store: Arc<dyn Store> = PooledStore::new(call_time);
+    let coordinator = coordinator(&store, Scope::Own).await;
+    let session = open(&coordinator, Duration::from_secs(15)).await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let keep_alive = || coordinator.submit(Command::KeepAlive { session });
+    assert!(timeout(call_time / 2, keep_alive()).await.is_err());
+    let kept = timeout(call_time * 2, keep_alive()).await.expect("it has no conflict").unwrap();
+    assert!(matches!(kept.answer, Answer::KeptAlive(_)), "{kept:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,3 +1,5 @@
+use tenure_store::Revision;
+
 use super::*;
 
 const LONG: u64 = 1_000_000_000;
