@@ -142,12 +142,15 @@ async fn backlog_of_one_key_delays_another_only_briefly() {
 #[tokio::test(start_paused = true)]
 async fn callers_that_leave_do_not_affect_their_batch() {
     let (store, server) = server().await;
-    let sessions = open_sessions(&server, 6).await;
     store.take_write_calls();
     // Two are sent alone. The third starts the batch and leaves; the fourth has left before.
     let limits = [LONG, LONG, CALL_TIME * 3 / 2, CALL_TIME / 2, LONG, LONG];
-    let keep_alive = |(session, limit)| timeout(limit, time_to_keep_alive(&server, session));
-    let times = join_all(sessions.into_iter().zip(limits).map(keep_alive)).await;
+    let began = Instant::now();
+    let time_to_open = async || {
+        open(&server, SESSION_TTL).await;
+        began.elapsed()
+    };
+    let times = join_all(limits.map(|limit| timeout(limit, time_to_open()))).await;
     assert_eq!(times[4..], [Ok(2 * CALL_TIME), Ok(2 * CALL_TIME)]);
     assert_eq!(store.take_write_calls(), [1, 1, 3]);
 }
