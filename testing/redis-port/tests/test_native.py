@@ -74,7 +74,8 @@ async def test_native_waiter_gets_a_shortened_lock(tenure: Tenure, client: Clien
     assert await client.call("SETNX k ann") == 1
     waiter = asyncio.create_task(tenure.cluster.acquire("k"))
     await tenure.cluster.wait_for_queue("k", 1)
-    assert await client.call("PEXPIRE k 100") == 1
+    # Over a database, a TTL that ends before its write does gets no reply.
+    assert await client.call("PEXPIRE k 2000") == 1
     grant = await waiter
     assert await client.call("GET k") == f"tenure:{grant['token']}"
 
