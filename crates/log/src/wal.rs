@@ -87,6 +87,7 @@ pub(crate) struct Wal {
     end: Option<(u64, u64)>,
     buffer: Vec<u8>,
     allocator: SegmentAllocator,
+    segment_bytes: u64,
 }
 
 /// Space at the end of the last segment that a full disk keeps for ticks (entries that only advance the time) and
@@ -157,8 +158,14 @@ impl Wal {
             begun: None,
             buffer: Vec::new(),
             allocator,
+            segment_bytes,
         };
         Ok((wal, OpenedLog { stamp: log.stamp, appended: log.appended }))
+    }
+
+    /// About how many bytes of entries fit into any segment, also into the small ones of tests.
+    pub(crate) fn frame_bytes_max(&self) -> usize {
+        (self.segment_bytes / 4) as usize
     }
 
     /// The state of the log apart from its entries.

@@ -258,8 +258,9 @@ impl LogStore {
     }
 
     fn write_entries(&self, wal: &mut Option<Wal>) -> Result<(), Stopped> {
+        let bytes_max = FRAME_BYTES_MAX.min(wal.as_ref().map_or(usize::MAX, Wal::frame_bytes_max));
         loop {
-            let Some(frame) = self.0.state.lock().next_frame()? else { return Ok(()) };
+            let Some(frame) = self.0.state.lock().next_frame(bytes_max)? else { return Ok(()) };
             let written = wal.as_mut().map_or(Ok(()), |wal| self.write_frame(wal, &frame));
             let end = frame.last().map_or(0, |last| last.log_id.index + 1);
             drop(frame);
@@ -309,13 +310,13 @@ impl StoreState {
     }
 
     /// As many unwritten entries as fit into a frame.
-    fn next_frame(&self) -> Result<Option<Vec<RaftEntry>>, Stopped> {
+    fn next_frame(&self, bytes_max: usize) -> Result<Option<Vec<RaftEntry>>, Stopped> {
         if self.has_stopped {
             return Err(Stopped);
         }
         let Some(first) = self.first_unwritten() else { return Ok(None) };
         let unwritten = self.cache.range(first..u64::MAX);
-        let count = entries_within(unwritten.clone(), FRAME_BYTES_MAX);
+        let count = entries_within(unwritten.clone(), bytes_max);
         Ok(Some(unwritten.take(count).cloned().collect()))
     }
 
