@@ -9,7 +9,7 @@
 //! its last 16 writers. For example, our write over revision 41 times out, its repetition conflicts, and a read finds
 //! revision 43. If that record lists our author, the first attempt was executed (`Overwritten`). If it would list our
 //! author but does not, another writer won (`Conflict`). If the author may have been dropped from the list, or the
-//! record was deleted, the outcome stays `Unknown`.
+//! record was deleted, or the read finds no later revision, the outcome stays `Unknown`.
 //!
 //! A database can show a write that a failover may still lose. So a write that was only seen, and not acknowledged,
 //! counts after [`Context::confirm`].
@@ -225,11 +225,9 @@ impl Context {
         authorship_of: &impl Fn(&[u8]) -> Authorship,
     ) -> Option<WriteOutcome> {
         match self.get(flows, write.key).await {
-            // A stale read returned the state before our write, which proves nothing. After a failover the state may be
-            // current, but then no further attempt can succeed.
+            // Either the read is stale, or the database has lost the expected revision, and no attempt will ever succeed.
             Ok(Found::Row(row)) if is_stale(write.expected, row.revision) => {
-                let lost_up_to = self.store.failover_floor(write.key);
-                write.floor.filter(|floor| *floor < lost_up_to).map(|_| WriteOutcome::Unknown)
+                Some(WriteOutcome::Unknown)
             }
             Ok(Found::Row(row)) => match authorship_of(&row.value) {
                 Authorship::Ours => {

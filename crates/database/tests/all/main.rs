@@ -22,6 +22,7 @@ mod format_versions;
 mod idle_locks;
 mod jobs;
 mod locks;
+mod lost_revisions;
 mod multi_lock;
 mod nested_locks;
 mod outages;
