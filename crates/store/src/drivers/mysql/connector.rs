@@ -62,7 +62,8 @@ impl Host for MySqlHost {
         if role::is_writable(&role::role_of(connection).await?) {
             return Ok(());
         }
-        let why = format!("{} is read-only: the URL must name the primary", self.0.get_host());
+        let (host, port) = (self.0.get_host(), self.0.get_port());
+        let why = format!("{host}:{port} is read-only: the URL must name the primary");
         Err(ConnectError::Unsuitable(why))
     }
 
