@@ -482,7 +482,7 @@ fn cancelled() -> Refusal {
     Refusal::RequestFinished { ended, token: None, force: None }
 }
 
-/// A request that loses one of its locks before the grant has ended, which is also what its repetition would get.
+/// If a request loses one of its locks before it has all of them, the request is finished. A repetition would get that answer, too.
 fn refusal_of_acquire(of_renewal: Refusal) -> Refusal {
     let Refusal::Lost(Lost { reason, token, .. }) = of_renewal else { return of_renewal };
     let ended = match reason {
