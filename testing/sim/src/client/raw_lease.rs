@@ -20,15 +20,19 @@ impl Client {
         let Some(grant) = self.await_grant(task, acquiring).await else { return };
         let tokens: Tokens = grant.tokens().into_iter().collect();
         // The attempt that was answered was not sent before the call began.
-        let until = began + sure(grant.since_request.get()) + micros(grant.valid_for.get());
+        let mut until = began + sure(grant.since_request.get()) + micros(grant.valid_for.get());
         self.believe(&task.wants, &tokens, None, until);
         self.node.sleep(task.holds_for).await;
         // From here on the client must not repeat the request after a crash: its release may still be on the way.
         self.journal.lock().task = None;
         let lease = grant.lease.expect("a grant contains its lease");
         if task.ending == Ending::HandOver {
-            let until = until.min(self.node.now() + sure(task.ttl / 2));
-            self.shorten(task, &tokens, lease, until).await;
+            let halved = until.min(self.node.now() + sure(task.ttl / 2));
+            // Beside an old primary, each renewal of the halved TTL would be late.
+            if self.trusts_renewal(halved) {
+                until = halved;
+                self.shorten(task, &tokens, lease, until).await;
+            }
             self.renew_after_shortening(tenure, task, &tokens, lease, until).await;
         }
         if task.ending == Ending::Forget {
