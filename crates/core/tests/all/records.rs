@@ -88,3 +88,22 @@ fn record_counts_shortenings() {
     let body = machine.close();
     assert_eq!(Machine::open(NOW, &body).expect("the record is readable").save().shortenings(), 1);
 }
+
+/// After lost writes, one server ends the wait, and another one then restores a state that still has the waiter.
+#[test]
+fn request_that_ended_after_a_loss_stays_ended_in_a_merge() {
+    let waiter = |number| Acquire { wait: TTL / 4, ..request(number, None) };
+    let mut stored = Machine::new_single_record(0, 0);
+    apply(&mut stored, NOW, vec![request(1, None), waiter(2)]);
+    let mut remembered = stored.clone();
+    apply(&mut remembered, NOW, vec![waiter(3)]);
+    let later = NOW + TTL / 2;
+    apply(&mut stored, later, Vec::new());
+    let times = MergeTimes { stored: later, remembered: later };
+    let merged = stored.save().merge(&remembered.save(), times, |_| false);
+    let mut machine = Machine::default();
+    machine.load(&merged.into(), later, FormatVersion::LATEST);
+    let answers = apply(&mut machine, later, vec![waiter(2)]);
+    let finished = Refusal::RequestFinished { ended: Ended::TimedOut, token: None, force: None };
+    assert_eq!(answers, [Answer::Refused(finished.into())]);
+}

@@ -6,8 +6,9 @@
 use std::sync::Arc;
 
 use super::{RecordHead, RecordState, RecordTicket};
-use crate::id::{Token, short_lease_key};
+use crate::id::{RequestKey, Token, short_lease_key};
 use crate::machine::state::lock::Lock;
+use crate::machine::state::requests::EndedRequest;
 use crate::machine::state::ticket::{PASSED_OVER, TicketLife};
 use crate::text::LockName;
 use crate::time::Time;
@@ -87,10 +88,17 @@ impl RecordState {
         let mut tickets = Vec::from_iter(kept);
         // A client may have repeated its request at a server that did not know it.
         let new = self.tickets.iter().filter(is_new);
-        let new =
-            Vec::from_iter(new.filter(|it| !tickets.iter().any(|kept| kept.has_request_of(it))));
+        let is_repeated =
+            |it: &RecordTicket| it.request_keys().any(|key| has_request(&tickets, key));
+        let new = Vec::from_iter(new.filter(|it| !is_repeated(it)));
         tickets.extend(new.into_iter().map(|waiter| waiter.converted(times)));
-        Self::new(self.head.merge(&remembered.head, &tickets, times), tickets)
+        let mut head = self.head.merge(&remembered.head, &tickets, times);
+        // The requests of dropped tickets stay ended, so that their repetitions are not executed.
+        let is_dropped = |key| has_request(&remembered.tickets, key) && !has_request(&tickets, key);
+        let ended = self.head.ended_requests.iter().filter(|it| is_dropped(it.key));
+        head.ended_requests
+            .extend(ended.map(|it| EndedRequest { at: times.remembered, ..it.clone() }));
+        Self::new(head, tickets)
     }
 
     fn lock(&self) -> Option<&Lock> {
@@ -101,7 +109,7 @@ impl RecordState {
     fn has_ended(&self, ticket: &RecordTicket, has_had: impl Fn(&RecordTicket) -> bool) -> bool {
         let Some(token) = ticket.token() else {
             let is_ended = |key| self.head.ended_requests.iter().any(|it| it.key == key);
-            return has_had(ticket) || ticket.fields().requests.iter().any(|it| is_ended(it.0));
+            return has_had(ticket) || ticket.request_keys().any(is_ended);
         };
         token <= self.progress().token
             || self.ended_leases().any(|lease| lease == short_lease_key(&ticket.lease()))
@@ -160,9 +168,8 @@ impl RecordHead {
 }
 
 impl RecordTicket {
-    fn has_request_of(&self, other: &Self) -> bool {
-        let has_key = |key| self.fields().requests.iter().any(|it| it.0 == key);
-        other.fields().requests.iter().any(|it| has_key(it.0))
+    fn request_keys(&self) -> impl Iterator<Item = RequestKey> {
+        self.fields().requests.iter().map(|(key, _)| *key)
     }
 
     /// A remembered ticket with the later deadline. It has a grace period only if no client has shown up in either state.
@@ -191,4 +198,8 @@ impl RecordTicket {
         converted.grace_until = self.grace_until.map(|at| times.convert(at));
         converted
     }
+}
+
+fn has_request(tickets: &[RecordTicket], key: RequestKey) -> bool {
+    tickets.iter().flat_map(RecordTicket::request_keys).any(|it| it == key)
 }
