@@ -124,7 +124,7 @@ impl Error {
             }
             Unready::Recovering => {
                 "the database may have lost writes, or is a new Redis that does not sync: new grants pause for up to 40 s, so \
-                 that no lock gets two holders (`tenure status` shows whether they still do)"
+                 that no lock gets two holders"
             }
             Unready::Stopping => "the server stops or restarts: retry, here or at another server",
         };
