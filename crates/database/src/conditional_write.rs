@@ -226,7 +226,7 @@ impl Context {
     ) -> Option<WriteOutcome> {
         match self.get(flows, write.key).await {
             // Either the read is stale, or the database has lost the expected revision, and no attempt will ever succeed.
-            Ok(Found::Row(row)) if is_stale(write.expected, row.revision) => {
+            Ok(Found::Row(row)) if !is_later(row.revision, write.expected) => {
                 Some(WriteOutcome::Unknown)
             }
             Ok(Found::Row(row)) => match authorship_of(&row.value) {
@@ -249,11 +249,10 @@ impl Context {
     }
 }
 
-/// Whether a read returned a revision that the write would have replaced.
-fn is_stale(expected: Expected, found: Revision) -> bool {
+fn is_later(found: Revision, expected: Expected) -> bool {
     match expected {
-        Expected::Revision(revision) => found.order() <= revision.order(),
-        Expected::Absent => false,
+        Expected::Revision(revision) => found.order() > revision.order(),
+        Expected::Absent => true,
     }
 }
 
