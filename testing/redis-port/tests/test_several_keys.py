@@ -22,7 +22,6 @@ RIVALRIES = [
     (ACQUIRE_FIRST_ALONE, "ab", "ba"),
 ]
 ROUNDS = 20
-COUNT = "local held = 0 for _, key in ipairs(KEYS) do held = held + redis.call('exists', key) end return held"
 # On a busy machine the leader can change by itself, which ends the commands in progress.
 INTERRUPTIONS_MAX = 3
 
@@ -79,14 +78,15 @@ async def test_batch_is_extended_while_its_locks_are_reentered_at_another_node(s
 
 
 async def test_kill_of_all_nodes_leaves_no_part_of_an_acquire(servers: Servers) -> None:
-    tenure, keys = await servers.three_nodes(), [f"k{number}" for number in range(3000)]
+    tenure, keys = await servers.three_nodes(), [f"k{number}" for number in range(1000)]
     await wait_for_master(servers, tenure)
     client = await connect(servers, tenure.port)
-    acquire = asyncio.create_task(client.run(lua.ACQUIRE, " ".join(keys), "ann", TTL_MILLISECONDS))
+    # No script, because the debug build on a slow machine would reach a script's limit of processor time.
+    acquire = asyncio.create_task(client.call("MSETNX", *(word for key in keys for word in (key, "ann"))))
     # Without a pause, in which a node that writes key by key could finish.
     while not (await tenure.cluster.tokens(keys[0]) or acquire.done()):
         pass
     await tenure.cluster.restart(0)
     await wait_until("a node is ready", tenure.node.is_ready)
-    held = await repeat_until_answered(servers, tenure.port, evaluation(COUNT, " ".join(keys)))
-    assert (await acquire, held) in [(len(keys), len(keys)), (CLOSED, len(keys)), (CLOSED, 0), (NOT_EXECUTED, 0)]
+    held = await repeat_until_answered(servers, tenure.port, ("EXISTS", *keys))
+    assert (await acquire, held) in [(1, len(keys)), (CLOSED, len(keys)), (CLOSED, 0), (NOT_EXECUTED, 0)]

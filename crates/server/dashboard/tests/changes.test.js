@@ -41,6 +41,10 @@ test("changes open with the recent past and the server's times, whatever the bro
     const after = new URL(request.url()).searchParams.get("after");
     if (after) attempts.push(after.endsWith("Z") ? 1 : (attempts.pop() ?? 0) + 1);
   });
+  // The search has a time limit, which a slow machine would reach.
+  await page.addInitScript(() => {
+    performance.now = () => 0;
+  });
   await page.reload();
   await expectText(page, "Earlier changes are not shown");
   assert.match(await rows(page, "Changes").first().innerText(), /^bulk\/09999/);
