@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use futures::future::select_all;
 use tenure_store::{Expected, Store};
 use tenure_test_databases::etcd::Etcd;
 use tenure_test_databases::loopback;
@@ -11,7 +12,8 @@ use tenure_test_databases::redis::{Cluster, MASTER, Redis, SentinelGroup};
 use tenure_test_databases::relay::Relay;
 
 use crate::operations::{
-    create, eventually, key, next_change_of, open, value, watch, write_until_stored,
+    create, eventually, in_time, key, next_change_of, open, value, wait_until, watch,
+    write_until_stored,
 };
 use crate::silent_connections::read_and_check;
 
@@ -88,5 +90,31 @@ async fn redis_leaves_a_frozen_master_when_its_cluster_does() {
     let master = cluster.masters()[0];
     master.await_replica().unwrap();
     master.server.pause().unwrap();
+    read_all(&*store).await;
+}
+
+#[tokio::test]
+async fn redis_asks_the_other_masters_while_its_cluster_is_down() {
+    let cluster = Cluster::start().unwrap();
+    let masters = cluster.masters();
+    let (frozen, others) = masters.split_first().unwrap();
+    let allow_failover = |is_allowed: bool| {
+        let value = if is_allowed { "no" } else { "yes" };
+        for node in cluster.nodes.iter().filter(|node| node.port != frozen.port) {
+            node.ask(&["CONFIG", "SET", "cluster-replica-no-failover", value]).unwrap();
+        }
+    };
+    let store = open(&format!("redis://{}/?cluster=1&timeout=10m", loopback(frozen.port))).await;
+    read_all(&*store).await;
+    frozen.await_replica().unwrap();
+    allow_failover(false);
+    frozen.server.pause().unwrap();
+    let is_down = |node: &&Redis| node.ask(&["CLUSTER", "INFO"]).unwrap().contains("state:fail");
+    wait_until(async || others.iter().all(is_down)).await;
+    let keys = Vec::from_iter((0..KEYS).map(|number| key(&format!("k{number}"))));
+    let (first, ..) = in_time(select_all(keys.iter().map(|key| store.get(key)))).await;
+    let error = first.unwrap_err().to_string();
+    assert!(error.contains("cluster is down"), "{error}");
+    allow_failover(true);
     read_all(&*store).await;
 }

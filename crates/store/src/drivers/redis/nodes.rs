@@ -43,6 +43,8 @@ pub(super) struct Nodes {
 struct KnownNodes {
     /// The master of each tag; `None` if they must be looked up.
     masters: Option<Arc<[Address]>>,
+    /// The result of the last lookup, even if it is outdated.
+    last_masters: Arc<[Address]>,
     connections: HashMap<Address, Arc<RedisConnection>>,
     /// Also those that were discarded, on which requests may still wait.
     opened: Vec<Weak<RedisConnection>>,
@@ -141,7 +143,8 @@ impl Nodes {
             }
             Topology::Cluster(seeds) => self.query_cluster(seeds).await?.into(),
         };
-        self.known.lock().masters = Some(masters.clone());
+        let mut known = self.known.lock();
+        (known.masters, known.last_masters) = (Some(masters.clone()), masters.clone());
         Ok(masters)
     }
 
@@ -177,24 +180,25 @@ impl Nodes {
         Ok(connection)
     }
 
-    /// Asks the known nodes, then those in the URL.
+    /// Asks the nodes in the URL and the last masters at once, because any of them may be silent.
     async fn query_cluster(&self, seeds: &[Address]) -> Result<Vec<Address>, CommandError> {
-        let known: Vec<_> = self.known.lock().connections.clone().into_iter().collect();
-        let mut asked = Vec::new();
-        for (address, connection) in known.iter().filter(|(_, connection)| !connection.is_broken())
-        {
-            asked.push(query_node(connection, address));
-        }
-        let last = match first_success(asked.into_iter()).await {
-            Some(Ok(masters)) => return Ok(masters),
-            Some(Err(failure)) => failure,
-            None => CommandError::NotExecuted("no node of Redis could be reached".into()),
+        let (connections, last_masters) = {
+            let known = self.known.lock();
+            (known.connections.clone(), known.last_masters.clone())
         };
-        let asked = seeds.iter().map(|address| async move {
-            let connection = RedisConnection::open(&self.login, address).await?;
-            query_node(&connection, address).await
+        let connections = &connections;
+        let addresses = HashSet::<&Address>::from_iter(seeds.iter().chain(&*last_masters));
+        let asked = addresses.into_iter().map(|address| async move {
+            match connections.get(address).filter(|connection| !connection.is_broken()) {
+                Some(connection) => query_node(connection, address).await,
+                None => {
+                    query_node(&RedisConnection::open(&self.login, address).await?, address).await
+                }
+            }
         });
-        first_success(asked).await.unwrap_or(Err(last))
+        let asked = Vec::from_iter(asked);
+        let nobody = || Err(CommandError::NotExecuted("no node of Redis could be reached".into()));
+        first_success(asked.into_iter()).await.unwrap_or_else(nobody)
     }
 }
 
