@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tenure_runtime::Moment;
-use tenure_store::BATCH_BYTES_MAX;
 use tokio::sync::{Notify, oneshot};
 
 use crate::error::CallError;
@@ -14,9 +13,6 @@ use crate::scheduler::batchable::Batchable;
 use crate::scheduler::delays::BATCH_DELAY_MAX;
 use crate::scheduler::flow::{Activity, Flows};
 use crate::scheduler::{Call, CallSlot, Lane, Scheduler, run_detached};
-
-/// A larger value gains little from a batch, and would slow down the others.
-const BATCHED_VALUE_BYTES_MAX: usize = BATCH_BYTES_MAX / 8;
 
 type SharedQueue<R> = Arc<Mutex<BatchQueue<Member<R>>>>;
 /// `None`: the request was not sent, or was skipped.
@@ -80,7 +76,6 @@ impl<R: Batchable> Batcher<R> {
     ) -> Result<R::Response, CallError> {
         let call = self.scheduler.call(flows, R::IS_WRITE);
         if keys_max > 1
-            && request.value_bytes() <= BATCHED_VALUE_BYTES_MAX
             && let Some(response) = self.execute_in_batch(&call, request, keys_max).await?
         {
             return Ok(response);

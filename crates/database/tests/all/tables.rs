@@ -44,7 +44,11 @@ async fn written(coordinator: &Database, write: WriteRow) -> Revision {
 
 /// Creates a row in the table `t`.
 pub(crate) async fn create_row(coordinator: &Database, key: &str) {
-    written(coordinator, write(&row("t", key), Condition::Absent, put("1"))).await;
+    create_row_with(coordinator, key, "1").await;
+}
+
+pub(crate) async fn create_row_with(coordinator: &Database, key: &str, value: &str) {
+    written(coordinator, write(&row("t", key), Condition::Absent, put(value))).await;
 }
 
 fn refusal(answer: Answer) -> Refusal {

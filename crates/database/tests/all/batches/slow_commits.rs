@@ -14,6 +14,7 @@ use super::{
     KEEP_ALIVE_INTERVAL, PROMPTLY, SESSION_TTL, server_of, time_to_grant, time_to_keep_alive,
 };
 use crate::fixture::*;
+use crate::tables::create_row_with;
 
 const COMMIT_TIME: Duration = Duration::from_millis(900);
 
@@ -58,6 +59,28 @@ async fn keep_alive_waits_for_two_commits_of_each_server() {
     };
     let longest = join_all((0..).zip(sessions).map(keep_alive)).await.into_iter().max().unwrap();
     assert!(longest < 4 * COMMIT_TIME + PROMPTLY, "{longest:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn keep_alive_waits_for_two_commits_beside_large_rows() {
+    const COMMIT_TIME: Duration = Duration::from_millis(300);
+    let (store, server) = server().await;
+    let session = open(&server, LONG).await;
+    store.slow_down(COMMIT_TIME);
+    for (writer, bytes) in [40_000, 200_000].repeat(2).into_iter().enumerate() {
+        let (server, value) = (server.clone(), "1".repeat(bytes));
+        tokio::spawn(async move {
+            for number in 0..1_000 {
+                create_row_with(&server, &format!("{writer}-{number}"), &value).await;
+            }
+        });
+    }
+    for _ in 0..5 {
+        // Paused clock.
+        sleep(KEEP_ALIVE_INTERVAL).await;
+        let took = time_to_keep_alive(&server, session).await;
+        assert!(took < 2 * COMMIT_TIME + PROMPTLY, "{took:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]
