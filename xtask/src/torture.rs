@@ -63,6 +63,8 @@ const HARD_CASES: [&str; 6] = [
     "--database=etcd --unreplicated --fault=db-slow --nodes=1 --holders=10 --sync-millis=1000",
     "--database=redis --unreplicated --fault=db-slow --nodes=1 --holders=10 --sync-millis=1000",
 ];
+/// The databases over which one server keeps a lock busy.
+const BUSY_DATABASES: [&str; 3] = ["postgres", "mariadb", "mysql"];
 /// A member of a replicated database fails.
 const LOST_MEMBERS: [&str; 3] = [
     "--database=etcd --fault=db-kill-leader --fault=db-freeze-leader --histories=2",
@@ -132,11 +134,14 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
                 format!("--database={database} {size} --sync-millis={sync_millis}")
             });
             let hard = HARD_CASES.map(|case| format!("{case} --only-holders"));
+            let busy = BUSY_DATABASES.map(|database| {
+                format!("--database={database} --busy-lock --nodes=2 --holders=1 --sync-millis=5")
+            });
             let lossy = LOSSY_DATABASES.map(|database| {
                 let faults = "--fault=db-lose --fault=db-lose --fault=db-lose-with-server";
                 format!("--database={database} {faults} --histories=30 --side-by-side=2")
             });
-            random.into_iter().chain(hard).chain(lossy).try_for_each(|options| {
+            random.into_iter().chain(hard).chain(busy).chain(lossy).try_for_each(|options| {
                 run(root, &Vec::from_iter(options.split(' ').chain([&seed, "--seconds=30"])))
             })
         }

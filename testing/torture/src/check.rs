@@ -3,6 +3,7 @@
 //! Pure functions of what the clients observed. They know the guarantees, but nothing about the implementation of the
 //! server.
 
+mod busy_lock;
 mod feed;
 mod grants;
 mod minority;
@@ -23,6 +24,7 @@ pub fn find_violations(history: &History) -> Vec<Violation> {
     let mut violations = tokens::repetitions(history);
     violations.extend(queue::places(history, &grants));
     violations.extend(queue::served_in_the_end(&grants));
+    violations.extend(busy_lock::starved_calls(history));
     violations.extend(feed::violations(history, &grants));
     violations.extend(queue::wake_ups(history, &grants));
     if history.database().is_none() {
@@ -127,8 +129,8 @@ impl Counts {
         if self.unread {
             return Some("every reader got resync".to_owned());
         }
-        if self.grants_per_second < GRANTS_MIN {
-            return Some(format!("{:.1} grants/s", self.grants_per_second));
+        if let Some(why) = self.too_few_grants() {
+            return Some(why);
         }
         if self.expired < expired_min {
             return Some(format!("{} expired", self.expired));
@@ -141,6 +143,11 @@ impl Counts {
         }
         let felt = if is_silent { 0 } else { self.leaders + self.refused + self.unknown };
         (felt + self.effects == 0).then(|| "the fault had no effect".to_owned())
+    }
+
+    pub(crate) fn too_few_grants(&self) -> Option<String> {
+        let rate = self.grants_per_second;
+        (rate < GRANTS_MIN).then(|| format!("{rate:.1} grants/s"))
     }
 }
 

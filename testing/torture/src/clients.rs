@@ -3,6 +3,7 @@
 //! Each call goes to a random node. Clients repeat calls without a response under the same request id, and cancel
 //! requests that they no longer need.
 
+mod busy_lock;
 mod locks;
 mod observer;
 mod reader;
@@ -20,6 +21,7 @@ use tokio::time::sleep;
 
 use crate::history::{Answer, Operation, Route, Span};
 use crate::http_client::{HttpClient, RESPONSE_TIME_MAX};
+use busy_lock::EAGER_CLIENTS;
 
 /// Locks that all clients compete for.
 const LOCKS: u64 = 8;
@@ -31,12 +33,20 @@ const LOCK_CLIENTS: u32 = 10;
 const SESSION_CLIENTS: [Route; 4] = [Route::Lock, Route::Session, Route::Session, Route::Session];
 const ROW_CLIENTS: u32 = 2;
 const FEED_CLIENTS: u32 = 2;
-/// After this time, every second client abandons a call. Otherwise all would soon wait for a paused node.
+/// After this time, every second client that calls all nodes abandons a call. Otherwise all would soon wait for a paused node.
 const SHORT_PATIENCE: Duration = Duration::from_millis(400);
 /// How long a client repeats a call before this counts as a failure of the cluster.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(60);
 /// The longest delay between two attempts, in milliseconds.
 const RETRY_DELAY_MS_MAX: u64 = 200;
+
+/// What the clients do.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Load {
+    Locks,
+    LocksAndRows,
+    BusyLock,
+}
 
 /// One client.
 #[derive(Debug)]
@@ -73,7 +83,7 @@ impl Clients {
         http: &Arc<HttpClient>,
         seed: u64,
         cursor: &str,
-        has_rows: bool,
+        load: Load,
     ) -> Self {
         let shared = Arc::new(SharedState::default());
         let mut rng = fastrand::Rng::with_seed(seed);
@@ -82,11 +92,16 @@ impl Clients {
             number += 1;
             Client::new(number, http, &shared, rng.fork())
         };
-        let mut writing: Vec<_> =
-            (0..LOCK_CLIENTS).map(|_| runtime.spawn(next().take_locks())).collect();
-        writing.extend(SESSION_CLIENTS.map(|route| runtime.spawn(next().live_in_sessions(route))));
-        writing.push(runtime.spawn(next().observe()));
-        if has_rows {
+        let mut writing = Vec::new();
+        if load == Load::BusyLock {
+            writing.extend((0..EAGER_CLIENTS).map(|_| runtime.spawn(next().keep_lock_busy())));
+            writing.push(runtime.spawn(next().hold_busy_lock()));
+        } else {
+            writing.extend((0..LOCK_CLIENTS).map(|_| runtime.spawn(next().take_locks())));
+            writing.extend(SESSION_CLIENTS.map(|it| runtime.spawn(next().live_in_sessions(it))));
+            writing.push(runtime.spawn(next().observe()));
+        }
+        if load == Load::LocksAndRows {
             writing.extend((0..ROW_CLIENTS).map(|_| runtime.spawn(next().write_rows())));
             writing.push(runtime.spawn(next().create_rows()));
         }
@@ -147,7 +162,8 @@ impl Client {
     }
 
     fn patience(&self) -> Duration {
-        let is_patient = self.number.is_multiple_of(2) || self.is_over();
+        let is_patient =
+            self.number.is_multiple_of(2) || self.only_node.is_some() || self.is_over();
         if is_patient { RESPONSE_TIME_MAX } else { SHORT_PATIENCE }
     }
 

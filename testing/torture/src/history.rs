@@ -10,6 +10,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
+/// The lock that some clients keep busy at one node.
+pub const BUSY_LOCK: &str = "busy";
+
 /// Microseconds since the history began. All nodes and clients run on one machine, so one monotonic clock measures them
 /// all.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -80,6 +80,7 @@ fn one(options: &Options, program: PathBuf, work: &Path) -> Result<bool, Error> 
         holders: options.holders.unwrap_or_else(|| default_holders(options.seed)),
         unreplicated: options.unreplicated,
         only_holders: options.only_holders,
+        has_busy_lock: options.busy_lock,
         sync_delay: Duration::from_millis(options.sync_millis),
         round_trip: options.round_trip_millis.map(Duration::from_millis),
         seconds: options.seconds,

@@ -44,6 +44,9 @@ pub struct Options {
     /// Run only the holders, without the twenty clients and without new locks
     #[arg(long)]
     pub only_holders: bool,
+    /// Instead of the twenty clients, two keep a lock busy at one server, and one uses it at another. Only with `db-slow`
+    #[arg(long, requires = "database", conflicts_with = "only_holders")]
+    pub busy_lock: bool,
     /// How much longer each sync takes during the fault `db-slow`
     #[arg(long, value_name = "MILLISECONDS", default_value_t = 100)]
     pub sync_millis: u64,

@@ -145,6 +145,7 @@ fn jobs(options: &Options) -> Result<VecDeque<Job>, Error> {
         fault.applies_to(options.database)
             && !(options.unreplicated && fault.is_of_member())
             && (fault.has_holders() || !options.only_holders)
+            && (*fault == Fault::DbSlow || !options.busy_lock)
     };
     if let Some(fault) = options.fault.iter().find(|fault| !fits(fault)) {
         return Err(Error::new(fault.name(), "it does not go with these options; see --help"));
@@ -220,6 +221,7 @@ impl Series<'_> {
         command.args(self.options.holders.map(|holders| format!("--holders={holders}")));
         command.args(self.options.unreplicated.then_some("--unreplicated"));
         command.args(self.options.only_holders.then_some("--only-holders"));
+        command.args(self.options.busy_lock.then_some("--busy-lock"));
         command.arg(format!("--sync-millis={}", self.options.sync_millis));
         command.args(self.options.round_trip_millis.map(|it| format!("--round-trip-millis={it}")));
         command.arg("--checker").arg(&self.checker);

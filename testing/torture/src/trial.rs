@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::check::{Counts, Violation, find_violations};
-use crate::clients::Clients;
+use crate::clients::{Clients, Load};
 use crate::cluster::{Cluster, Site};
 use crate::database::DatabaseKind;
 use crate::error::Error;
@@ -45,6 +45,8 @@ pub struct Plan {
     pub holders: u32,
     /// Whether the holders are the only load.
     pub only_holders: bool,
+    /// Whether the clients use one lock, and keep it busy at the first node.
+    pub has_busy_lock: bool,
     /// How much longer a sync takes during [`Fault::DbSlow`].
     pub sync_delay: Duration,
     /// What is added to the round trip between two nodes.
@@ -70,6 +72,15 @@ impl Plan {
     fn may_lose_writes(&self) -> bool {
         let hits_leader = matches!(self.fault, Fault::DbKillLeader | Fault::DbFreezeLeader);
         self.fault.loses_writes() || (hits_leader && self.database == Some(DatabaseKind::Redis))
+    }
+
+    fn load(&self) -> Load {
+        match (self.has_busy_lock, self.may_lose_writes()) {
+            (true, _) => Load::BusyLock,
+            // Rows are not restored.
+            (false, true) => Load::Locks,
+            (false, false) => Load::LocksAndRows,
+        }
     }
 
     fn limits(&self) -> Option<DatabaseLimits> {
@@ -155,7 +166,10 @@ pub fn run(plan: &Plan) -> Result<Outcome, Error> {
     let counts = Counts::of(&history);
     let uncovered =
         (plan.must_be_covered() && counts.covered == 0).then(|| "each fault took too long".into());
-    let idle = counts.void(plan.seconds, plan.fault.is_silent()).filter(|_| !plan.only_holders);
+    let idle = match plan.has_busy_lock {
+        true => counts.too_few_grants(),
+        false => counts.void(plan.seconds, plan.fault.is_silent()).filter(|_| !plan.only_holders),
+    };
     let void = idle.or(uncovered);
     let mut violations =
         if plan.only_holders { Vec::new() } else { linearizability::check(&plan.checker, &path)? };
@@ -188,10 +202,8 @@ fn record(plan: &Plan) -> Result<History, Error> {
         // Before the clients begin, so that the servers have as few connections as on a quiet day.
         database.refuse_connections()?;
     }
-    // Rows are not restored.
-    let has_rows = !plan.may_lose_writes();
     let clients = (!plan.only_holders)
-        .then(|| Clients::start(runtime.handle(), &cluster.http, plan.seed, &cursor, has_rows));
+        .then(|| Clients::start(runtime.handle(), &cluster.http, plan.seed, &cursor, plan.load()));
     if let Some(database) = cluster.database.as_ref().filter(|_| plan.fault.loses_writes()) {
         // The database keeps an early state of the clients' locks, and nothing of the holders.
         std::thread::sleep(WARM_UP);

@@ -1,5 +1,6 @@
 //! Checks what readers of the feed receive: G7, and with it G4 and G10.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::Violation;
@@ -22,18 +23,30 @@ enum Fact<'h> {
     Written { key: &'h str, revision: u64 },
 }
 
-fn readers<'h>(history: &'h History) -> BTreeMap<u32, Reader<'h>> {
+fn readers(history: &History) -> BTreeMap<u32, Reader<'_>> {
     let mut readers: BTreeMap<u32, Reader> = BTreeMap::new();
-    // Over a database, changes that were written together can be sent again.
-    let can_repeat = history.database().is_some();
-    let mut known = HashSet::new();
+    let is_over_database = history.database().is_some();
+    let mut first_cursors = HashMap::new();
     for call in &history.calls {
-        if let Answer::Changes { changes, resync, .. } = &call.answer {
+        if let (Operation::ReadChanges { after }, Answer::Changes { changes, resync, .. }) =
+            (&call.operation, &call.answer)
+        {
             let reader = readers.entry(call.client).or_default();
-            let is_new = |change: &&'h Change| {
-                !can_repeat || known.insert((call.client, change.revision, &change.subject))
-            };
-            reader.received.extend(changes.iter().filter(is_new).map(|change| (change, call)));
+            let has_restarted = *resync || !reader.gaps.is_empty();
+            for change in changes {
+                // Changes that were written together share a cursor, and a read from that cursor can return them again.
+                let may_repeat =
+                    match first_cursors.entry((call.client, change.revision, &change.subject)) {
+                        Entry::Occupied(first) => *first.get() == after || has_restarted,
+                        Entry::Vacant(first) => {
+                            first.insert(&change.cursor);
+                            false
+                        }
+                    };
+                if !(is_over_database && may_repeat) {
+                    reader.received.push((change, call));
+                }
+            }
             reader.gaps.extend(resync.then_some(call));
         }
     }

@@ -27,13 +27,17 @@ struct Waiter<'h> {
 /// session's `acquire`.
 pub(super) fn places(history: &History, grants: &Grants) -> Vec<Violation> {
     let is_over_database = history.database().is_some();
+    let disconnects = first_disconnects(grants);
     let mut violations = Vec::new();
     for (lock, of_lock) in &grants.locks {
         let waiters = of_lock.iter().filter_map(|(token, grant)| {
             let request = grants.requests.get(grant.request)?;
-            match request.attempts[0].operation {
-                // Others can pass it as soon as its client disconnects.
-                Operation::Acquire { session: Some(_), .. } if is_over_database => None,
+            match &request.attempts[0].operation {
+                // Others can pass it as soon as its client disconnects, which a paused server can notice much later.
+                Operation::Acquire { session: Some(session), .. } if is_over_database => {
+                    let disconnect = disconnects.get(session.as_str());
+                    patient(request).filter(|it| disconnect.is_none_or(|at| *at > it.granted.ended))
+                }
                 Operation::Acquire { route: Route::Session, .. } => brief(request, *token, grant),
                 _ => patient(request),
             }
@@ -41,7 +45,10 @@ pub(super) fn places(history: &History, grants: &Grants) -> Vec<Violation> {
         for waiter in waiters {
             let is_later = |grant: &&Grant| {
                 let request = grants.requests.get(grant.request);
-                request.is_some_and(|request| follows(request.attempts[0], waiter.response))
+                request.map(|request| request.attempts[0]).is_some_and(|first| {
+                    first.sent > waiter.response.ended
+                        || !is_over_database && is_later_entry(first, waiter.response)
+                })
             };
             // Tokens rise in the order of grants.
             for grant in of_lock.range(..waiter.token).map(|(_, grant)| grant).filter(is_later) {
@@ -55,11 +62,25 @@ pub(super) fn places(history: &History, grants: &Grants) -> Vec<Violation> {
     violations
 }
 
-/// Whether a call was executed after another one that has got a response.
-fn follows(later: &Call, earlier: &Call) -> bool {
+/// Whether both calls are entries of one request, in this order. Over a database, those can change places.
+fn is_later_entry(later: &Call, earlier: &Call) -> bool {
     let is_same_request = (later.client, later.sent) == (earlier.client, earlier.sent);
     // Both are elements of `History::calls`, which has the entries of a request in their order.
-    later.sent > earlier.ended || is_same_request && ptr::from_ref(later) > ptr::from_ref(earlier)
+    is_same_request && ptr::from_ref(later) > ptr::from_ref(earlier)
+}
+
+/// For each session, when it sent its first wait or acquire that got no regular response.
+fn first_disconnects<'h>(grants: &Grants<'h>) -> HashMap<&'h str, Moment> {
+    let mut disconnects = HashMap::new();
+    for call in &grants.calls {
+        if let Operation::Wait { session, .. } | Operation::Acquire { session: Some(session), .. } =
+            &call.operation
+            && matches!(call.answer, Answer::Unknown { .. } | Answer::Unavailable { .. })
+        {
+            disconnects.entry(session.as_str()).or_insert(call.sent);
+        }
+    }
+    disconnects
 }
 
 /// G5: when a grant ends, the first waiter gets the lock at once. Except that a waiter in a session keeps its position for

@@ -80,13 +80,35 @@ fn repeated_token_is_found() {
 }
 
 #[test]
-fn change_may_be_sent_again_but_its_revision_names_no_other() {
+fn change_may_be_sent_again_from_its_cursor_but_its_revision_names_no_other() {
     let first = || over_database().received(9, 50, vec![lock_change(2, "queued", 0, "a-1")]);
-    first().received(9, 60, vec![lock_change(2, "queued", 0, "a-1")]).passes();
+    let again_after = |cursor: &str| {
+        let changes = vec![lock_change(2, "queued", 0, "a-1")];
+        let answer = Answer::Changes { changes, cursor: "1-3".into(), resync: false };
+        first().call(9, 60, 61, Operation::ReadChanges { after: cursor.into() }, answer)
+    };
+    again_after("1-2").passes();
+    assert_eq!(again_after("1-3").breaks(), ["G7"]);
     for (reader, revision) in [(9, 1), (9, 2), (8, 2)] {
         let other = vec![lock_change(revision, "queued", 0, "b-1")];
         assert_eq!(first().received(reader, 60, other).breaks(), ["G7"]);
     }
+}
+
+#[test]
+fn overtaken_waiter_is_found_unless_its_session_was_disconnected() {
+    let mut in_session = acquire("a-1");
+    let Operation::Acquire { session, .. } = &mut in_session else { panic!() };
+    *session = Some("s-1".into());
+    let overtaken = || {
+        over_database()
+            .call(1, 100, 110, in_session.clone(), Answer::Waiting)
+            .call(2, 200, 210, acquire("b-1"), granted(1, 100))
+            .call(1, 400, 410, in_session.clone(), granted(2, 100))
+    };
+    assert_eq!(overtaken().breaks(), ["G5"]);
+    let wait = Operation::Wait { session: "s-1".into(), after: "0".into() };
+    overtaken().call(1, 50, 150, wait, Answer::Unknown { why: "closed".into() }).passes();
 }
 
 #[test]

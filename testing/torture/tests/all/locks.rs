@@ -1,6 +1,6 @@
 //! G5, and isolated nodes.
 
-use tenure_torture::history::{Answer, Event, Operation};
+use tenure_torture::history::{Answer, BUSY_LOCK, Event, Operation};
 
 use crate::written::{acquire, granted, lock_change, unavailable, waiting_for, written};
 
@@ -15,6 +15,29 @@ fn overtaken_waiter_is_found() {
     assert_eq!(queue(1_001).breaks(), ["G5"]);
     // The waiter was disconnected for longer than its position is kept.
     queue(11_100).passes();
+}
+
+#[test]
+fn starved_call_at_a_busy_lock_is_found() {
+    let busy = |request| {
+        let mut operation = acquire(request);
+        let Operation::Acquire { lock, .. } = &mut operation else { panic!() };
+        BUSY_LOCK.clone_into(lock);
+        operation
+    };
+    let passed_after = |operation, millis| {
+        written().call(1, 0, 5_000, operation, unavailable()).call(
+            2,
+            millis,
+            millis + 10,
+            busy("b-1"),
+            granted(2, 100),
+        )
+    };
+    let renewal = Operation::Renew { lock: BUSY_LOCK.to_owned(), token: 1 };
+    assert_eq!(passed_after(renewal, 2_000).breaks(), ["G13"]);
+    assert_eq!(passed_after(busy("a-1"), 2_000).breaks(), ["G5"]);
+    passed_after(busy("a-1"), 1_000).passes();
 }
 
 #[test]
