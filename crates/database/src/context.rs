@@ -62,7 +62,7 @@ pub(crate) struct Context {
     pub(crate) pause: Pause,
     pub(crate) deleted_tokens: Mutex<DeletedTokens>,
     /// Random: with a serial number it identifies a write of this coordinator.
-    writer: u64,
+    pub(crate) writer: u64,
     last_serial: AtomicU64,
     /// When the database stopped responding, in microseconds; 0: it answered the last request.
     unreachable_since: AtomicU64,

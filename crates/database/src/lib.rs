@@ -35,6 +35,7 @@
 //!
 //! Each call of the database belongs to a *flow*: a class of work, an activity and an API key. It is an argument of the call. The `scheduler` decides by flows
 //! which call runs next, and a worker fills its batch from all flows. Background work waits for its `maintenance_timers`.
+//! Between coordinators, the last writer of a busy lock `yields` to one that keeps conflicting.
 //!
 //! # Changes
 //!
@@ -77,6 +78,7 @@ mod status;
 mod timers;
 mod watch_progress;
 mod watcher;
+mod yields;
 
 pub use database::Database;
 pub use error::OpenError;

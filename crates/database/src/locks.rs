@@ -35,6 +35,7 @@ use crate::scheduler::Flow;
 use crate::sessions::{SessionError, Sessions};
 use crate::timers::Timers;
 use crate::watch_progress::WatchProgress;
+use crate::yields::YieldRequests;
 
 /// Locks that a program without a server keeps in memory before it forgets idle ones.
 const ENTRIES_MAX: usize = 10_000;
@@ -52,6 +53,7 @@ pub(crate) struct Locks {
     /// The number of the last resync.
     resync: AtomicU32,
     planned: Mutex<PlannedStates>,
+    pub(crate) yield_requests: YieldRequests,
     pub(crate) watch_progress: Arc<WatchProgress>,
 }
 
@@ -59,6 +61,7 @@ impl Locks {
     pub(crate) fn new(context: Arc<Context>, timers: Arc<Timers>, sessions: Arc<Sessions>) -> Self {
         Locks {
             watch_progress: Arc::new(WatchProgress::new(context.clone())),
+            yield_requests: YieldRequests::new(context.clone()),
             context,
             timers,
             sessions,

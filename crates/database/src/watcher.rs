@@ -49,6 +49,7 @@ use crate::sessions::Sessions;
 use crate::sessions::record::{SESSIONS, SessionRecord, session_of};
 use crate::single_flight::SingleFlight;
 use crate::watch_progress::{Progress, RETRY_DELAY, TEST_RECORD, WatchProgress};
+use crate::yields::YIELDS;
 
 /// Records read at once.
 const PAGE_RECORDS_MAX: usize = 500;
@@ -269,6 +270,8 @@ impl Watcher {
                 Some(_) => self.context.schedule_page_check(key),
                 None => self.context.maintenance.pages.set_subject(key.clone(), None),
             }
+        } else if key.as_str().starts_with(YIELDS) {
+            self.locks.yield_requests.observe(key, value.map(|_| revision));
         } else if key.as_str().starts_with(SESSIONS)
             && let Some(id) = session_of(key)
         {
@@ -315,7 +318,9 @@ impl Watcher {
                 Some(Ok(row)) => {
                     let changes = watcher.changes_of(&row);
                     // A busy record soon forgets a release, which the session's next comparison needs to know.
-                    if is_own && changes.iter().any(|it| watcher.is_release_in_own_session(it)) {
+                    let is_release = |change| watcher.is_release_in_own_session(change);
+                    let is_yield_request = row.key.as_str().starts_with(YIELDS);
+                    if is_own && (changes.iter().any(is_release) || is_yield_request) {
                         watcher.observe_record(&row.key, row.value, row.revision).await;
                     }
                     let changes = changes.into_iter().map(|it| (row.cursor.clone(), it)).collect();

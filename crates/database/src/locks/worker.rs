@@ -35,9 +35,9 @@ use crate::locks::stored::record::lock_key;
 use crate::locks::worker::decide::{BatchInput, BatchResult, acquire_of, decide};
 use crate::options::Scope;
 use crate::scheduler::Flows;
-use crate::scheduler::delays::Streak;
 use crate::sessions::SessionError;
 use crate::sessions::entry::SessionValidity;
+use crate::yields::asks_to_yield;
 use session_checks::lacks_sessions;
 
 /// The first delay after a conflict.
@@ -118,17 +118,18 @@ enum BatchOutcome {
 impl Locks {
     /// Works until there is nothing left to do.
     pub(crate) async fn run_worker(self: Arc<Self>, entry: Arc<LockEntry>) {
-        let mut streak = Streak::new(self.context.now());
-        while let Some((flows, items)) = entry.take_work(&self.context) {
+        loop {
+            if self.yield_requests.has_any() && entry.state.lock().dirty {
+                let state = entry.state.lock().summary.state.clone();
+                Box::pin(self.yield_requests.yield_lock(&entry.name, &state)).await;
+            }
+            let Some((flows, items)) = entry.take_work(&self.context) else { break };
             if self.context.health.is_stopping() {
                 let stopping = SubmitError::Unavailable(Unready::Stopping);
                 items.commands.into_iter().for_each(|mut pending| pending.fail(stopping));
                 continue;
             }
             self.process(&flows, &entry, items).await;
-            if let Some(pause) = streak.add_batch(self.context.now()) {
-                self.context.sleep(pause).await;
-            }
         }
         self.set_timer(&entry);
         self.finish_use(&entry.name);
@@ -154,36 +155,43 @@ impl Locks {
             extend_grace,
             checks_all_sessions,
         };
-        let mut backoff = BACKOFF_MIN;
-        loop {
+        let (mut backoff, mut conflicts, mut request) = (BACKOFF_MIN, 0, None);
+        let result = loop {
             batch.reject_stale(self.context.now());
             let outcome = self.try_batch(flows, entry, &mut batch).await;
             // The write is settled, or cannot be any more.
             self.planned.lock().remove(&entry.name);
             match outcome.unwrap_or_else(BatchOutcome::Failed) {
-                BatchOutcome::Decided { decision, at } => {
-                    let grace_extended = batch.extend_grace;
-                    self.send_replies(entry, batch, *decision, at);
-                    return self.schedule(entry, grace_extended);
-                }
-                BatchOutcome::Failed(error) => {
-                    batch.pending.into_iter().for_each(|mut pending| pending.fail(error));
-                    return self.schedule_retry(entry, items.disconnects);
-                }
+                BatchOutcome::Decided { decision, at } => break Ok((decision, at)),
+                BatchOutcome::Failed(error) => break Err(error),
                 BatchOutcome::Read => {}
                 BatchOutcome::Again if self.context.now().since(started_at) >= REQUEST_TIMEOUT => {
-                    let busy = SubmitError::Unavailable(Unready::Overloaded);
-                    batch.pending.into_iter().for_each(|mut pending| pending.fail(busy));
-                    return self.schedule_retry(entry, items.disconnects);
+                    break Err(SubmitError::Unavailable(Unready::Overloaded));
                 }
                 BatchOutcome::Again => {
-                    self.context.sleep(self.context.jitter(backoff)).await;
-                    // A renewal must not miss the pause of another coordinator.
-                    if !batch.has_renewal() {
-                        backoff = (backoff * 2).min(BACKOFF_MAX);
+                    conflicts += 1;
+                    if asks_to_yield(conflicts, batch.has_renewal()) {
+                        let asked = self.yield_requests.ask(flows, &entry.name, request);
+                        request = Box::pin(asked).await;
                     }
+                    self.context.sleep(self.context.jitter(backoff)).await;
+                    backoff = (backoff * 2).min(BACKOFF_MAX);
                 }
             }
+        };
+        match result {
+            Ok((decision, at)) => {
+                let grace_extended = batch.extend_grace;
+                self.send_replies(entry, batch, *decision, at);
+                self.schedule(entry, grace_extended);
+            }
+            Err(error) => {
+                batch.pending.into_iter().for_each(|mut pending| pending.fail(error));
+                self.schedule_retry(entry, items.disconnects);
+            }
+        }
+        if let Some(request) = request {
+            Box::pin(self.yield_requests.withdraw(flows, &entry.name, request)).await;
         }
     }
 

@@ -83,44 +83,10 @@ impl Contention {
     }
 }
 
-/// 3. A worker that always has more to do pauses. Another coordinator must read a record before it can write it, so it could
-///    never renew a grant while this one writes without a gap.
-pub(crate) struct Streak {
-    began: Moment,
-    batches: u32,
-}
-
-impl Streak {
-    /// A worker pauses once it has worked this long without a gap, and has ended at least `BATCHES_MIN` batches. No
-    /// pause is longer than this either.
-    const TIME: Duration = Duration::from_millis(500);
-    const BATCHES_MIN: u32 = 8;
-    /// It is long enough for an attempt that fails and one that succeeds, each a read and a write, and for the delay between them.
-    const PAUSE_BATCHES: u32 = 5;
-    const PAUSE_MIN: Duration = Duration::from_millis(5);
-
-    pub(crate) fn new(began: Moment) -> Self {
-        Streak { began, batches: 0 }
-    }
-
-    /// Counts a batch that has ended. Returns the pause that is due.
-    pub(crate) fn add_batch(&mut self, now: Moment) -> Option<Duration> {
-        self.batches += 1;
-        let length = now.since(self.began);
-        if length < Self::TIME || self.batches < Self::BATCHES_MIN {
-            return None;
-        }
-        let pause =
-            (length / self.batches * Self::PAUSE_BATCHES).clamp(Self::PAUSE_MIN, Self::TIME);
-        *self = Streak::new(now + pause);
-        Some(pause)
-    }
-}
-
 /// After this time, a request no longer waits for a running call, but only for a slot.
 pub(super) const BATCH_DELAY_MAX: Duration = Duration::from_millis(20);
 
-/// 4. A request waits for the end of a running call, at most until this time, to share the next call.
+/// 3. A request waits for the end of a running call, at most until this time, to share the next call.
 pub(super) fn batch_delay(under_way: usize, last_call_at: Moment, now: Moment) -> Option<Moment> {
     Some(last_call_at + BATCH_DELAY_MAX).filter(|until| delays_others(under_way) && now < *until)
 }

@@ -15,6 +15,7 @@ mod counted_store;
 mod databases;
 mod deadlocks;
 mod delays;
+mod fairness;
 mod faulty_store;
 mod fixture;
 mod foreign_records;

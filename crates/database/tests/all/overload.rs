@@ -54,7 +54,7 @@ fn new_names() -> impl Iterator<Item = Command> {
     (0..1_000).map(|number| acquire_of(&format!("order/{number}")))
 }
 
-fn renewal_of(grant: &Granted) -> Command {
+pub(crate) fn renewal_of(grant: &Granted) -> Command {
     let (target, attributes) = (Target::Lease(grant.lease.unwrap().hash()), Default::default());
     Command::Renew(Box::new(Renew {
         caller: caller(),

@@ -1,6 +1,7 @@
 //! A holder or waiter of a lock in a database.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -106,6 +107,14 @@ impl RecordTicket {
     /// `None` while it waits.
     pub fn token(&self) -> Option<Token> {
         self.inner().parts.as_slice().first().map(|part| part.token).filter(|_| self.is_granted())
+    }
+
+    /// The TTL of a grant without a session.
+    pub fn ttl(&self) -> Option<Duration> {
+        match self.inner().life {
+            TicketLife::Own { ttl, .. } if self.is_granted() => Some(ttl.get()),
+            _ => None,
+        }
     }
 
     /// Whether it waits in a session and its client is disconnected, but can return.

@@ -1,0 +1,158 @@
+//! Lets a coordinator write a lock that another one writes without a pause.
+//!
+//! The last writer of a record knows its revision, while any other coordinator must read it first. So the last writer wins
+//! each race, and could keep a waiter out of the queue, or a holder from renewing. A coordinator that keeps losing therefore
+//! creates a *yield request*, a record whose key names the lock, and deletes it when its batch has ended. The others learn of
+//! both writes from their watch, and begin no batch of that lock in between.
+//!
+//! A worker yields only between its batches, and asks only within one, so two workers never wait for each other. No result
+//! depends on a request: one that is lost or late only causes a delay.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use sha2::{Digest, Sha256};
+use tenure_core::{LockName, RecordState, RecordTicket};
+use tenure_runtime::Moment;
+use tenure_store::{Expected, Found, Key, Revision, Written};
+use tokio::sync::watch;
+
+use crate::context::Context;
+use crate::deleted_tokens::idle_retention;
+use crate::options::Scope;
+use crate::record::encode;
+use crate::scheduler::Flows;
+
+/// Prefix of the keys of yield requests.
+pub(crate) const YIELDS: &str = "yields/";
+
+/// How long a worker yields to a coordinator that is slow or has crashed. It is enough for a few slow commits.
+const YIELD_MAX: Duration = Duration::from_secs(2);
+/// A worker yields for at most this part of the TTL of any grant, because a renewal may be waiting.
+const YIELDS_PER_TTL: u32 = 4;
+
+pub(crate) struct YieldRequests {
+    context: Arc<Context>,
+    /// The open requests of other coordinators, each with the time at which it was observed.
+    of_others: watch::Sender<BTreeMap<Key, Moment>>,
+    /// Has a receiver for each [`OwnRequest`].
+    own: watch::Sender<()>,
+}
+
+/// A stored request of this coordinator.
+pub(crate) struct OwnRequest {
+    revision: Revision,
+    _is_open: watch::Receiver<()>,
+}
+
+/// Whether a batch asks the others to yield after so many conflicts. It asks again each time that their number has doubled.
+/// One conflict is common among equal rivals, but over a slow database a renewal has no time for a second.
+pub(crate) fn asks_to_yield(conflicts: u32, has_renewal: bool) -> bool {
+    conflicts.is_power_of_two() && (conflicts > 1 || has_renewal)
+}
+
+impl YieldRequests {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        YieldRequests {
+            context,
+            of_others: watch::Sender::default(),
+            own: watch::Sender::default(),
+        }
+    }
+
+    /// Writes a request, in place of an earlier one. `None`: it failed.
+    pub(crate) async fn ask(
+        &self,
+        flows: &Flows,
+        name: &LockName,
+        earlier: Option<OwnRequest>,
+    ) -> Option<OwnRequest> {
+        let key = self.own_key(name);
+        let expected = earlier.map_or(Expected::Absent, |it| Expected::Revision(it.revision));
+        let written = self.context.write_once(flows, &key, Some(encode(&())), expected).await;
+        self.context.store.announce_writes();
+        let revision = match written.ok()? {
+            Written::At(revision) => revision,
+            // An earlier write or deletion has failed.
+            Written::Conflict => match self.context.get(flows, &key).await.ok()? {
+                Found::Row(left) => left.revision,
+                Found::Absent { .. } => return None,
+            },
+        };
+        Some(OwnRequest { revision, _is_open: self.own.subscribe() })
+    }
+
+    /// After a failure, the others stop yielding by themselves.
+    pub(crate) async fn withdraw(&self, flows: &Flows, name: &LockName, request: OwnRequest) {
+        let (key, expected) = (self.own_key(name), Expected::Revision(request.revision));
+        drop(self.context.write_once(flows, &key, None, expected).await);
+        self.context.store.announce_writes();
+    }
+
+    /// Waits until this coordinator has no open request, or the others have stopped yielding anyway.
+    pub(crate) async fn finish(&self) {
+        let deadline = self.context.now() + YIELD_MAX;
+        self.context.runtime.until(deadline, self.own.closed()).await;
+    }
+
+    /// Whether another coordinator may have an open request for any lock.
+    pub(crate) fn has_any(&self) -> bool {
+        !self.of_others.borrow().is_empty()
+    }
+
+    /// Waits until the requests that are open now for a lock in this state have been withdrawn.
+    pub(crate) async fn yield_lock(&self, name: &LockName, state: &RecordState) {
+        let (requests, prefix, now) = (&self.of_others, prefix_of(name), self.context.now());
+        let mut open = Vec::new();
+        requests.send_if_modified(|all| {
+            all.retain(|_, observed_at| now.since(*observed_at) < YIELD_MAX);
+            open.extend(all.keys().filter(|key| key.as_str().starts_with(&prefix)).cloned());
+            false
+        });
+        if open.is_empty() {
+            return;
+        }
+        let ttls = state.tickets().iter().filter_map(RecordTicket::ttl);
+        let time_max = ttls.map(|ttl| ttl / YIELDS_PER_TTL).fold(YIELD_MAX, Duration::min);
+        let mut changes = requests.subscribe();
+        let withdrawn = async {
+            drop(changes.wait_for(|all| open.iter().all(|key| !all.contains_key(key))).await);
+        };
+        if self.context.runtime.until(now + time_max, withdrawn).await.is_none() {
+            requests.send_modify(|all| all.retain(|key, _| !open.contains(key)));
+        }
+    }
+
+    /// Notes a write of a request. `None`: it was deleted.
+    pub(crate) fn observe(&self, key: &Key, revision: Option<Revision>) {
+        let (requests, now) = (&self.of_others, self.context.now());
+        let Some(revision) = revision else {
+            requests.send_if_modified(|all| all.remove(key).is_some());
+            return;
+        };
+        if !key.as_str().ends_with(&self.own_suffix()) {
+            requests.send_if_modified(|all| all.insert(key.clone(), now).is_none());
+        }
+        // Its coordinator may crash.
+        if self.context.scope == Scope::All {
+            let at = now + idle_retention();
+            self.context.maintenance.schedule_deletion(key.clone(), revision, at);
+        }
+    }
+
+    /// A coordinator uses the same key again, because some databases keep something of each deleted one.
+    fn own_key(&self, name: &LockName) -> Key {
+        Key::new(&(prefix_of(name) + &self.own_suffix())).expect("letters and digits are a key")
+    }
+
+    fn own_suffix(&self) -> String {
+        format!("-{:016x}", self.context.writer)
+    }
+}
+
+/// With the name itself, the key could be too long.
+fn prefix_of(name: &LockName) -> String {
+    let hash = Sha256::digest(name.as_str());
+    format!("{YIELDS}{:016x}", u64::from_be_bytes(std::array::from_fn(|index| hash[index])))
+}
