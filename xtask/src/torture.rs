@@ -65,6 +65,9 @@ const HARD_CASES: [&str; 6] = [
 ];
 /// The databases over which one server keeps a lock busy.
 const BUSY_DATABASES: [&str; 3] = ["postgres", "mariadb", "mysql"];
+/// New locks come at a fixed rate, and each server observes all of them. With more, the debug build on a slow machine has too little
+/// processor time for the other clients, and the history is void.
+const DEBUG_LOAD: &str = "--nodes=2 --seconds=15 --holders=20 --new-lock-millis=500";
 /// A member of a replicated database fails.
 const LOST_MEMBERS: [&str; 3] = [
     "--database=etcd --fault=db-kill-leader --fault=db-freeze-leader --histories=2",
@@ -107,7 +110,7 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
                 let faults =
                     "--fault=db-hang --fault=db-restart --fault=db-silence --fault=db-mixed";
                 // One at a time: two histories of the debug build can fall below the rate of grants that a history needs to count.
-                let size = "--histories=4 --seconds=15 --holders=20";
+                let size = format!("--histories=4 {DEBUG_LOAD}");
                 let options = format!("--database={database} {seed} {faults} {size}");
                 run_command(debug_run(root, &options))
             })?;
@@ -116,10 +119,9 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
             let size = "--histories=2 --seconds=30 --nodes=2 --holders=200";
             run_command(debug_run(root, &format!("{faults} {size} {seed} --only-holders")))?;
             LOSSY_DATABASES.iter().try_for_each(|database| {
-                let size = "--nodes=2 --seconds=15 --holders=20";
                 run_command(debug_run(
                     root,
-                    &format!("--database={database} --fault=db-lose {size} {seed}"),
+                    &format!("--database={database} --fault=db-lose {DEBUG_LOAD} {seed}"),
                 ))
             })?;
             let size = "--side-by-side=2 --seconds=15 --holders=20 --only-holders";

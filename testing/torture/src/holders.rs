@@ -16,8 +16,6 @@ use crate::trial::Plan;
 
 /// The holders start one after the other within the interval of their keep-alives, so that those arrive evenly.
 const START_TIME: Duration = Duration::from_secs(5);
-/// Between two new locks at one node.
-const NEW_LOCK_INTERVAL: Duration = Duration::from_millis(100);
 /// After this time, the request for a new lock is given up.
 const NEW_LOCK_TIME_MAX: Duration = Duration::from_secs(30);
 /// Before a holder that got no lock tries again.
@@ -45,7 +43,7 @@ impl Holders {
         for (node, url) in http.urls() {
             if !plan.only_holders {
                 let program = holders.connect(http, &url).await?;
-                holders.tasks.spawn(program.take_new_locks(node));
+                holders.tasks.spawn(program.take_new_locks(node, plan.new_lock_interval));
             }
             nodes.push((node, url));
         }
@@ -111,9 +109,9 @@ impl Program {
     }
 
     /// Does not wait for one lock before it requests the next.
-    async fn take_new_locks(self, node: u64) {
+    async fn take_new_locks(self, node: u64, interval: Duration) {
         let mut requests = JoinSet::new();
-        while self.unless_over(sleep(NEW_LOCK_INTERVAL)).await.is_some() {
+        while self.unless_over(sleep(interval)).await.is_some() {
             let lock = format!("new-{node}-{}", requests.len());
             requests.spawn(self.clone().take_new_lock(node, lock));
         }

@@ -79,6 +79,7 @@ fn one(options: &Options, program: PathBuf, work: &Path) -> Result<bool, Error> 
         database: options.database,
         holders: options.holders.unwrap_or_else(|| default_holders(options.seed)),
         unreplicated: options.unreplicated,
+        new_lock_interval: Duration::from_millis(options.new_lock_millis),
         only_holders: options.only_holders,
         has_busy_lock: options.busy_lock,
         sync_delay: Duration::from_millis(options.sync_millis),

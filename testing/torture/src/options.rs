@@ -41,6 +41,9 @@ pub struct Options {
     /// Holders that use the library, over a database or with `freeze-leader` [default: 10 to 200, depending on the seed]
     #[arg(long, value_name = "N")]
     pub holders: Option<u32>,
+    /// Time between two new locks at each node, beside the holders
+    #[arg(long, value_name = "MILLISECONDS", default_value_t = 100)]
+    pub new_lock_millis: u64,
     /// Run only the holders, without the twenty clients and without new locks
     #[arg(long)]
     pub only_holders: bool,

@@ -221,6 +221,7 @@ impl Series<'_> {
         command.args(self.options.holders.map(|holders| format!("--holders={holders}")));
         command.args(self.options.unreplicated.then_some("--unreplicated"));
         command.args(self.options.only_holders.then_some("--only-holders"));
+        command.arg(format!("--new-lock-millis={}", self.options.new_lock_millis));
         command.args(self.options.busy_lock.then_some("--busy-lock"));
         command.arg(format!("--sync-millis={}", self.options.sync_millis));
         command.args(self.options.round_trip_millis.map(|it| format!("--round-trip-millis={it}")));

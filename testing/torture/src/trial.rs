@@ -43,6 +43,8 @@ pub struct Plan {
     pub unreplicated: bool,
     /// The number of holders that use the library, if the fault [has any](Fault::has_holders).
     pub holders: u32,
+    /// Between two new locks at one node, beside the holders.
+    pub new_lock_interval: Duration,
     /// Whether the holders are the only load.
     pub only_holders: bool,
     /// Whether the clients use one lock, and keep it busy at the first node.
