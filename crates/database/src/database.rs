@@ -554,7 +554,6 @@ impl Database {
     /// that for overdue sessions, and finishes deleting old ones, for 1 s at most.
     pub async fn stop(&self) {
         self.coordinator.sessions.finish_sweeps().boxed().await;
-        self.coordinator.locks.yield_requests.finish().boxed().await;
         self.coordinator.write_last_checkpoints().boxed().await;
         self.coordinator.leave_registry().boxed().await;
         self.coordinator.stop();

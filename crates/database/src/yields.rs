@@ -36,14 +36,6 @@ pub(crate) struct YieldRequests {
     context: Arc<Context>,
     /// The open requests of other coordinators, each with the time at which it was observed.
     of_others: watch::Sender<BTreeMap<Key, Moment>>,
-    /// Has a receiver for each [`OwnRequest`].
-    own: watch::Sender<()>,
-}
-
-/// A stored request of this coordinator.
-pub(crate) struct OwnRequest {
-    revision: Revision,
-    _is_open: watch::Receiver<()>,
 }
 
 /// Whether a batch asks the others to yield after so many conflicts. It asks again each time that their number has doubled.
@@ -54,46 +46,35 @@ pub(crate) fn asks_to_yield(conflicts: u32, has_renewal: bool) -> bool {
 
 impl YieldRequests {
     pub(crate) fn new(context: Arc<Context>) -> Self {
-        YieldRequests {
-            context,
-            of_others: watch::Sender::default(),
-            own: watch::Sender::default(),
-        }
+        YieldRequests { context, of_others: watch::Sender::default() }
     }
 
-    /// Writes a request, in place of an earlier one. `None`: it failed.
+    /// Writes a request, in place of an earlier one. Returns its revision; `None`: the write has failed.
     pub(crate) async fn ask(
         &self,
         flows: &Flows,
         name: &LockName,
-        earlier: Option<OwnRequest>,
-    ) -> Option<OwnRequest> {
+        earlier: Option<Revision>,
+    ) -> Option<Revision> {
         let key = self.own_key(name);
-        let expected = earlier.map_or(Expected::Absent, |it| Expected::Revision(it.revision));
+        let expected = earlier.map_or(Expected::Absent, Expected::Revision);
         let written = self.context.write_once(flows, &key, Some(encode(&())), expected).await;
         self.context.store.announce_writes();
-        let revision = match written.ok()? {
-            Written::At(revision) => revision,
+        match written.ok()? {
+            Written::At(revision) => Some(revision),
             // An earlier write or deletion has failed.
             Written::Conflict => match self.context.get(flows, &key).await.ok()? {
-                Found::Row(left) => left.revision,
-                Found::Absent { .. } => return None,
+                Found::Row(left) => Some(left.revision),
+                Found::Absent { .. } => None,
             },
-        };
-        Some(OwnRequest { revision, _is_open: self.own.subscribe() })
+        }
     }
 
     /// After a failure, the others stop yielding by themselves.
-    pub(crate) async fn withdraw(&self, flows: &Flows, name: &LockName, request: OwnRequest) {
-        let (key, expected) = (self.own_key(name), Expected::Revision(request.revision));
+    pub(crate) async fn withdraw(&self, flows: &Flows, name: &LockName, request: Revision) {
+        let (key, expected) = (self.own_key(name), Expected::Revision(request));
         drop(self.context.write_once(flows, &key, None, expected).await);
         self.context.store.announce_writes();
-    }
-
-    /// Waits until this coordinator has no open request, or the others have stopped yielding anyway.
-    pub(crate) async fn finish(&self) {
-        let deadline = self.context.now() + YIELD_MAX;
-        self.context.runtime.until(deadline, self.own.closed()).await;
     }
 
     /// Whether another coordinator may have an open request for any lock.

@@ -24,6 +24,7 @@ use tenure_core::{
     cycle_in_records, limits,
 };
 use tenure_runtime::Moment;
+use tenure_store::Revision;
 
 use crate::context::REQUEST_TIMEOUT;
 use crate::injected_bug::InjectedBug;
@@ -155,10 +156,40 @@ impl Locks {
             extend_grace,
             checks_all_sessions,
         };
+        let (result, mut request) = self.try_until_decided(flows, entry, &mut batch).await;
+        // A program without a server may exit as soon as it has its reply, unless it waits for the lock.
+        let waits = result.as_ref().is_ok_and(|(decision, _)| has_queued(decision));
+        if let Some(request) = request.take_if(|_| self.context.scope == Scope::Own && !waits) {
+            Box::pin(self.yield_requests.withdraw(flows, &entry.name, request)).await;
+        }
+        match result {
+            Ok((decision, at)) => {
+                let grace_extended = batch.extend_grace;
+                self.send_replies(entry, batch, *decision, at);
+                self.schedule(entry, grace_extended);
+            }
+            Err(error) => {
+                batch.pending.into_iter().for_each(|mut pending| pending.fail(error));
+                self.schedule_retry(entry, items.disconnects);
+            }
+        }
+        if let Some(request) = request {
+            Box::pin(self.yield_requests.withdraw(flows, &entry.name, request)).await;
+        }
+    }
+
+    /// Repeats a batch after conflicts. Also returns the revision of its [yield request](crate::yields), if it has made one.
+    async fn try_until_decided(
+        self: &Arc<Self>,
+        flows: &Flows,
+        entry: &Arc<LockEntry>,
+        batch: &mut CommandBatch,
+    ) -> (Result<(Box<BatchResult>, Moment), SubmitError>, Option<Revision>) {
+        let started_at = self.context.now();
         let (mut backoff, mut conflicts, mut request) = (BACKOFF_MIN, 0, None);
         let result = loop {
             batch.reject_stale(self.context.now());
-            let outcome = self.try_batch(flows, entry, &mut batch).await;
+            let outcome = self.try_batch(flows, entry, batch).await;
             // The write is settled, or cannot be any more.
             self.planned.lock().remove(&entry.name);
             match outcome.unwrap_or_else(BatchOutcome::Failed) {
@@ -179,20 +210,7 @@ impl Locks {
                 }
             }
         };
-        match result {
-            Ok((decision, at)) => {
-                let grace_extended = batch.extend_grace;
-                self.send_replies(entry, batch, *decision, at);
-                self.schedule(entry, grace_extended);
-            }
-            Err(error) => {
-                batch.pending.into_iter().for_each(|mut pending| pending.fail(error));
-                self.schedule_retry(entry, items.disconnects);
-            }
-        }
-        if let Some(request) = request {
-            Box::pin(self.yield_requests.withdraw(flows, &entry.name, request)).await;
-        }
+        (result, request)
     }
 
     /// Confirms the sessions of the commands by a recent keep-alive of this coordinator. Replies to commands whose
@@ -347,7 +365,7 @@ impl Locks {
         };
         let decision = apply(input);
         let waits = batch.waits_to_search(&snapshot.content.state, &decision);
-        if !decision.answers.iter().any(|it| matches!(it, Answer::Queued(_))) && waits.is_empty() {
+        if !has_queued(&decision) && waits.is_empty() {
             return (decision, BTreeSet::new());
         }
         // One search after the other, so that of two requests which would wait for each other the second is refused.
@@ -379,6 +397,10 @@ impl Locks {
         }
         (decision, locks_of_cycles)
     }
+}
+
+fn has_queued(decision: &BatchResult) -> bool {
+    decision.answers.iter().any(|it| matches!(it, Answer::Queued(_)))
 }
 
 fn can_create_job(command: &Command) -> bool {

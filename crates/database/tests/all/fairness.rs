@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tenure_core::{Acquire, Answer, Claim, Command, Granted, Life, Want};
 use tenure_database::{Database, Scope};
-use tenure_store::{Page, Prefix, Store};
+use tenure_store::{Key, Page, Prefix, Store};
 use tokio::time::{Instant, sleep};
 
 use crate::faulty_store::{WriteFault, with_write_faults};
@@ -38,6 +38,11 @@ async fn renew(coordinator: &Database, grant: &Granted) {
     assert!(matches!(answer, Answer::Renewed(_)), "{answer:?}");
 }
 
+async fn has_yield_request(store: &Arc<dyn Store>) -> bool {
+    let (requests, page) = (Prefix::new("yields/").unwrap(), Page { after: None, limit: 1 });
+    !store.list(&requests, page).await.unwrap().rows.is_empty()
+}
+
 #[tokio::test(start_paused = true)]
 async fn holder_renews_and_waiter_joins_within_a_few_calls() {
     for scope in [Scope::All, Scope::Own] {
@@ -56,12 +61,27 @@ async fn holder_renews_and_waiter_joins_within_a_few_calls() {
             let began = Instant::now();
             queue(&server, lasting("a", LONG)).await;
             assert!(began.elapsed() < CALLS_MAX * latency, "{scope:?}: {:?}", began.elapsed());
-            server.stop().await;
-            let (requests, page) =
-                (Prefix::new("yields/").unwrap(), Page { after: None, limit: 1 });
-            assert_eq!(store.list(&requests, page).await.unwrap().rows, []);
+            wait_until(async || !has_yield_request(&store).await).await;
         }
     }
+}
+
+/// `tenure renew` exits at once, and the others would go on yielding.
+#[tokio::test(start_paused = true)]
+async fn program_without_a_server_withdraws_its_request_before_it_replies() {
+    let store = store();
+    let is_slow = |key: &Key| key.as_str().starts_with("yields/");
+    let slow = with_write_faults(&store, move |key| WriteFault {
+        before: if is_slow(key) { 10 * LATENCY } else { Duration::ZERO },
+        ..WriteFault::default()
+    });
+    let program = coordinator(&slow, Scope::Own).await;
+    let grant = take(&program, shared(LONG)).await;
+    keep_busy(&store, Scope::All).await;
+    // Paused clock.
+    sleep(20 * LATENCY).await;
+    renew(&program, &grant).await;
+    assert!(!has_yield_request(&store).await);
 }
 
 #[tokio::test(start_paused = true)]
