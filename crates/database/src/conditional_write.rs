@@ -21,11 +21,11 @@ use tenure_core::{SubmitError, Unready};
 use tenure_store::{Expected, Found, Key, KeyWrite, Revision, StoreError, Written};
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error};
+use crate::dispatcher::Flows;
 use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
 use crate::record::Authorship;
-use crate::scheduler::Flows;
 
 /// How long after a read that found no record a write may still assume that there is none.
 pub(crate) const ABSENCE_TRUSTED_FOR: Duration = Duration::from_secs(60);
@@ -56,8 +56,8 @@ pub(crate) struct ConditionalWrite<'a> {
     /// The revision from which the fencing tokens or row revisions in the value were derived, if it has any. The write
     /// conflicts if a failover may have lost later revisions, because those numbers could then repeat.
     pub(crate) floor: Option<u64>,
-    /// How long it waits while another transaction has locked its row.
-    pub(crate) row_wait: Duration,
+    /// Whether it waits while another transaction has locked its row.
+    pub(crate) waits_for_row: bool,
 }
 
 impl<'a> ConditionalWrite<'a> {
@@ -67,7 +67,7 @@ impl<'a> ConditionalWrite<'a> {
         expected: Expected,
         floor: Option<u64>,
     ) -> Self {
-        ConditionalWrite { key, value, expected, floor, row_wait: REQUEST_TIMEOUT }
+        ConditionalWrite { key, value, expected, floor, waits_for_row: true }
     }
 }
 
@@ -157,7 +157,7 @@ impl Context {
         let (key, value) = (key.clone(), write.value.clone());
         let floor = write.floor.filter(|_| value.is_some());
         let request = KeyWrite { key, value, expected, floor };
-        let written = self.write_in_batch(flows, request, write.row_wait).await;
+        let written = Box::pin(self.dispatcher.write(flows, request, write.waits_for_row)).await;
         if matches!(written, Err(CallError::Overloaded)) {
             return written;
         }
@@ -204,10 +204,11 @@ impl Context {
         if self.store.is_confirmed(key, revision) {
             return Ok(true);
         }
-        let confirmed =
-            self.read(flows, (key.clone(), revision), |store, (key, revision)| async move {
-                store.confirm(&key, revision).await
-            });
+        let confirmed = self.dispatcher.query(
+            flows,
+            (key.clone(), revision),
+            |store, (key, revision)| async move { store.confirm(&key, revision).await },
+        );
         let confirmed = confirmed.await;
         self.note_response(&confirmed);
         confirmed.map_err(read_error)

@@ -8,9 +8,10 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tenure_core::{FormatVersion, ReachedLimits, SubmitError, Unready, WallTime, limits};
 use tenure_runtime::{Moment, Runtime};
-use tenure_store::{Found, Key, KeyWrite, Listed, Page, Prefix, Reads, Store, StoreError, Written};
+use tenure_store::{CallLimits, Found, Key, Listed, Page, Prefix, Reads, Store, StoreError};
 
 use crate::deleted_tokens::DeletedTokens;
+use crate::dispatcher::{DispatcherHandle, Flows};
 use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::maintenance_timers::MaintenanceTimers;
@@ -18,16 +19,11 @@ use crate::metrics::Metrics;
 use crate::options::{Scope, Settings};
 use crate::pause::Pause;
 use crate::record::{Author, BadRecord};
-use crate::scheduler::{Batcher, Flows, Hedger, Lane, Scheduler, WriteAttempt, Writer};
 use crate::status::Health;
 
 /// How long a request is tried before its caller gets an error.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const READ_RETRY_DELAY: Duration = Duration::from_millis(50);
-/// The first and the longest pause of a blocked write. Usually the row is locked by a write of another coordinator, which
-/// ends with its commit.
-const BLOCKED_PAUSE_MIN: Duration = Duration::from_micros(500);
-const BLOCKED_PAUSE_MAX: Duration = Duration::from_millis(256);
 /// How often the queue positions of waiters without a session are extended.
 pub(crate) const GRACE_EXTENSION_INTERVAL: Duration = Duration::from_millis(3_300);
 /// The first token of a record is at least this many times the revision at which the record was created.
@@ -35,13 +31,10 @@ const TOKENS_PER_REVISION: u64 = 16;
 
 /// The database and the runtime, with what is known of both.
 pub(crate) struct Context {
-    /// Calls other than watches must pass the scheduler.
+    /// Calls other than watches must pass the dispatcher.
     pub(crate) store: Arc<dyn Store>,
-    pub(crate) scheduler: Arc<Scheduler>,
-    hedger: Arc<Hedger>,
-    reads: Batcher<Key>,
-    writes: Batcher<KeyWrite>,
-    pub(crate) batch_keys_max: usize,
+    pub(crate) dispatcher: DispatcherHandle,
+    pub(crate) call_limits: CallLimits,
     pub(crate) runtime: Arc<dyn Runtime>,
     pub(crate) scope: Scope,
     pub(crate) maintenance: MaintenanceTimers,
@@ -55,8 +48,6 @@ pub(crate) struct Context {
     pub(crate) value_bytes_max: usize,
     /// Whether a read may return an older state. Then a write has to confirm that something is absent.
     pub(crate) reads_may_be_stale: bool,
-    /// For MySQL, which reports no changes, and whose reads are cheap and delay no write.
-    pub(crate) polls_busy_locks: bool,
     pub(crate) metrics: Metrics,
     pub(crate) health: Health,
     pub(crate) pause: Pause,
@@ -83,27 +74,20 @@ impl Context {
     ) -> Self {
         let capabilities = store.capabilities();
         let reached = Arc::new(ReachedLimits::default());
-        // The batch that has the counters needs a connection, too.
-        let (write_lane, calls_max) = match store.commits_in_turn() {
-            true => (Lane::Counters, store.calls_max().saturating_sub(1)),
-            false => (Lane::Connections, store.calls_max()),
-        };
-        let scheduler =
-            Arc::new(Scheduler::new(calls_max.max(1), runtime.clone(), reached.clone()));
-        let hedger = Arc::new(Hedger::new(store.clone(), runtime.clone()));
-        let writer = Arc::new(Writer::new(hedger.clone()));
+        let calls = capabilities.calls;
         Context {
-            reads: Batcher::new(hedger.clone(), scheduler.clone(), Lane::Connections),
-            writes: Batcher::new(writer, scheduler.clone(), write_lane),
-            hedger,
-            batch_keys_max: store.batch_keys_max(),
+            dispatcher: DispatcherHandle::start(
+                store.clone(),
+                calls,
+                runtime.clone(),
+                reached.clone(),
+            ),
+            call_limits: calls,
             reads_may_be_stale: capabilities.reads == Reads::MayBeStale,
-            polls_busy_locks: capabilities.driver == "mysql",
             value_bytes_max: capabilities.value_bytes_max,
             writer: runtime.random(),
             health: Health::new(capabilities),
             store,
-            scheduler,
             runtime,
             scope,
             maintenance: MaintenanceTimers::default(),
@@ -170,7 +154,7 @@ impl Context {
     }
 
     pub(crate) async fn get(&self, flows: &Flows, key: &Key) -> Result<Found, CallError> {
-        let found = Box::pin(self.reads.execute(flows, key, self.batch_keys_max)).await;
+        let found = Box::pin(self.dispatcher.get(flows, key.clone())).await;
         if !matches!(found, Err(CallError::Overloaded)) {
             self.metrics.read(found.is_ok());
         }
@@ -184,28 +168,14 @@ impl Context {
         prefix: &Prefix,
         page: Page,
     ) -> Result<Listed, CallError> {
-        let listed = self.read(flows, (prefix.clone(), page), |store, (prefix, page)| async move {
-            store.list(&prefix, page).await
-        });
+        let listed = self.dispatcher.query(
+            flows,
+            (prefix.clone(), page),
+            |store, (prefix, page)| async move { store.list(&prefix, page).await },
+        );
         let listed = listed.await;
         self.note_response(&listed);
         listed
-    }
-
-    /// Runs a call that changes nothing, and is not part of a batch.
-    pub(crate) async fn read<R, T, F>(
-        &self,
-        flows: &Flows,
-        request: R,
-        read: fn(Arc<dyn Store>, R) -> F,
-    ) -> Result<T, CallError>
-    where
-        R: Clone + Send + Sync + 'static,
-        T: Send + 'static,
-        F: Future<Output = Result<T, StoreError>> + Send + 'static,
-    {
-        let hedger = self.hedger.clone();
-        self.scheduler.run(flows, async move { hedger.read(request, read).await }).await
     }
 
     /// Waits before a failed read is repeated, or returns the error for its caller.
@@ -229,36 +199,6 @@ impl Context {
         let outage = Some(self.unreachable_since.load(Relaxed)).filter(|since| *since != 0);
         let outage = outage.filter(|_| self.scope == Scope::All).map(Moment::from_micros);
         self.now().since(outage.map_or(began, |since| since.min(began))) >= REQUEST_TIMEOUT
-    }
-
-    /// Sends a write once, together with others that are ready. While it is [blocked](WriteAttempt::Blocked), it waits without a
-    /// slot, and is refused after `row_wait`.
-    pub(crate) async fn write_in_batch(
-        &self,
-        flows: &Flows,
-        write: KeyWrite,
-        row_wait: Duration,
-    ) -> Result<Written, CallError> {
-        let deadline = self.now() + row_wait;
-        let mut pause = BLOCKED_PAUSE_MIN;
-        loop {
-            let attempt = Box::pin(self.writes.execute(flows, &write, self.batch_keys_max));
-            match attempt.await? {
-                WriteAttempt::Sent(written) => return Ok(written),
-                WriteAttempt::Unknown => return Err(CallError::SentTwice),
-                WriteAttempt::Blocked => {}
-            }
-            if self.now() >= deadline || self.health.is_stopping() {
-                return Err(CallError::Overloaded);
-            }
-            self.sleep(self.jitter(pause)).await;
-            if pause < BLOCKED_PAUSE_MAX {
-                pause *= 2;
-                if pause >= BLOCKED_PAUSE_MAX {
-                    tracing::warn!(event = "write_blocked", key = %write.key);
-                }
-            }
-        }
     }
 
     /// The first ticket of a new record.

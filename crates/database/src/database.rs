@@ -21,6 +21,7 @@ use tokio::sync::watch;
 
 use crate::context::{publish_error, read_error};
 use crate::coordinator::Coordinator;
+use crate::dispatcher::{Flow, Flows};
 use crate::error::OpenError;
 use crate::feed::Subscription;
 use crate::injected_bug::InjectedBug;
@@ -29,7 +30,6 @@ use crate::locks::stored::record::LOCKS;
 use crate::locks::worker::outcome::Reply;
 use crate::metrics::Metrics;
 use crate::options::{Options, Scope, Settings};
-use crate::scheduler::{Flow, Flows};
 use crate::sessions::SessionStatus;
 use crate::sessions::Sharing;
 use crate::sessions::record::SESSIONS;
@@ -486,10 +486,8 @@ impl Database {
 
     /// Sends a message through the database.
     pub async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), SubmitError> {
-        let context = &self.coordinator.context;
-        let (store, topic) = (context.store.clone(), topic.clone());
-        let publish = async move { store.publish(&topic, message).await };
-        context.scheduler.run(&self.flows(Flow::MESSAGE), publish).await.map_err(publish_error)
+        let (dispatcher, flows) = (&self.coordinator.context.dispatcher, self.flows(Flow::MESSAGE));
+        dispatcher.publish(&flows, topic.clone(), message).await.map_err(publish_error)
     }
 
     /// The database itself, for subscriptions to messages.

@@ -37,10 +37,10 @@ pub enum OpenError {
     },
 }
 
-/// Why a call that passes the scheduler has failed.
+/// Why a call that passes the dispatcher has failed.
 #[derive(Clone, Debug)]
 pub(crate) enum CallError {
-    /// The scheduler had no room, and has not sent the call. That says nothing about the health of the database.
+    /// The dispatcher had no room, and has not sent the call. That says nothing about the health of the database.
     Overloaded,
     /// A write was late, and either it or its copy may have been executed. That says nothing about the database either.
     SentTwice,
@@ -70,7 +70,7 @@ impl From<RecvError> for CallError {
     }
 }
 
-/// The runtime has dropped the task of a call.
+/// The runtime has dropped the task of a call, or the driver has panicked.
 pub(crate) fn call_dropped() -> StoreError {
     StoreError::Unknown("Tenure stopped waiting before the database responded".into())
 }

@@ -33,7 +33,7 @@
 //!
 //! # Overload
 //!
-//! Each call of the database belongs to a *flow*: a class of work, an activity and an API key. It is an argument of the call. The `scheduler` decides by flows
+//! Each call of the database belongs to a *flow*: a class of work, an activity and an API key. It is an argument of the call. The `dispatcher` decides by flows
 //! which call runs next, and a worker fills its batch from all flows. Background work waits for its `maintenance_timers`.
 //! Between coordinators, the last writer of a busy lock `yields` to one that keeps conflicting.
 //!
@@ -56,7 +56,9 @@ mod conditional_write;
 mod context;
 mod coordinator;
 mod database;
+mod delays;
 mod deleted_tokens;
+mod dispatcher;
 mod error;
 mod feed;
 mod injected_bug;
@@ -71,7 +73,6 @@ mod pause;
 mod record;
 mod registry;
 mod rows;
-mod scheduler;
 mod sessions;
 mod single_flight;
 mod status;

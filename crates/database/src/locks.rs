@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 
 use crate::answers::refused;
 use crate::context::Context;
+use crate::dispatcher::Flow;
 use crate::locks::cache::entry::{Disconnect, EntryState, LockEntry, PendingCommand};
 use crate::locks::cache::index::LockIndex;
 use crate::locks::several::deadlock::PlannedStates;
@@ -31,7 +32,6 @@ use crate::locks::worker::pending::PENDING_MAX;
 use crate::locks::worker::request_worker::RequestWorker;
 use crate::locks::worker::session_of_command;
 use crate::options::Scope;
-use crate::scheduler::Flow;
 use crate::sessions::{SessionError, Sessions};
 use crate::timers::Timers;
 use crate::watch_progress::WatchProgress;

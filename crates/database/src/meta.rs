@@ -5,10 +5,10 @@ use tenure_core::{FormatVersion, SubmitError};
 use tenure_store::{Expected, Found, Key, StoreError, Written};
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
+use crate::dispatcher::{Flow, Flows};
 use crate::error::{CallError, OpenError};
 use crate::pause::{RECOVERING, Stage};
 use crate::record::{BASE_FORMAT, BadRecord, decode, encode_in, format_of};
-use crate::scheduler::{Flow, Flows};
 
 pub(crate) const META: &str = "meta";
 

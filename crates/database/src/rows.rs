@@ -24,6 +24,7 @@ use tokio::sync::OwnedMutexGuard;
 use crate::answers::refused;
 use crate::conditional_write::{ConditionalWrite, WriteOutcome};
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
+use crate::dispatcher::Flows;
 use crate::feed::Feed;
 use crate::injected_bug::InjectedBug;
 use crate::rows::cache::RowCache;
@@ -31,7 +32,6 @@ use crate::rows::index::RowIndex;
 use crate::rows::key_mutexes::KeyMutexes;
 use crate::rows::record::{RowContent, RowRecord, change_of, row_key};
 use crate::rows::snapshot::RowSnapshot;
-use crate::scheduler::Flows;
 use crate::sessions::{SessionError, SessionStatus, Sessions};
 use crate::timers::Timers;
 

@@ -40,12 +40,12 @@ use tenure_store::{Expected, Found, Revision, Written};
 
 use crate::conditional_write::{ConditionalWrite, WriteOutcome};
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
+use crate::delays::Round;
+use crate::dispatcher::{Flow, Flows};
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
 use crate::pause::RECOVERING;
 use crate::record::{Author, Authorship};
-use crate::scheduler::delays::Round;
-use crate::scheduler::{Flow, Flows};
 use crate::sessions::entry::{SessionEntry, SessionValidity, unknown_session, unmatchable_secret};
 use crate::sessions::index::LiveSessions;
 use crate::sessions::record::{SessionRecord, hash_of, session_key};
@@ -300,7 +300,7 @@ impl Sessions {
         let mut write = ConditionalWrite::new(&key, Some(record.encode()), expected, None);
         if record.ended == Some(SessionEnd::Expired) {
             // The workers of the session's locks wait for this write, and a timer repeats it.
-            write.row_wait = Duration::ZERO;
+            write.waits_for_row = false;
             write.floor = self.context.floor_unless_paused(&key);
             if write.floor.is_none() {
                 return WriteOutcome::Failed(RECOVERING);

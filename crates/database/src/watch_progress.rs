@@ -13,9 +13,9 @@ use tenure_store::{
 use tokio::sync::watch;
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error};
+use crate::dispatcher::Flow;
 use crate::error::CallError;
 use crate::options::Scope;
-use crate::scheduler::Flow;
 use crate::single_flight::SingleFlight;
 
 /// The key of the record that shows whether the database accepts writes, and whether a watch or list is current.
@@ -101,7 +101,8 @@ impl WatchProgress {
             let flows = &Flow::CATCH_UP.into();
             let cursor = self
                 .context
-                .read(flows, (), |store, ()| async move { store.latest_cursor().await });
+                .dispatcher
+                .query(flows, (), |store, ()| async move { store.latest_cursor().await });
             let Some(cursor) = cursor.await? else { return Ok(None) };
             let latest = store.position(&cursor);
             match observed {

@@ -33,6 +33,7 @@ use tenure_store::{
 };
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
+use crate::dispatcher::Flow;
 use crate::error::CallError;
 use crate::feed::{DirectReader, Event, Feed, Subscription};
 use crate::injected_bug::InjectedBug;
@@ -44,7 +45,6 @@ use crate::options::{Observer, Scope};
 use crate::registry::REGISTRY;
 use crate::rows::Rows;
 use crate::rows::record::change_of;
-use crate::scheduler::Flow;
 use crate::sessions::Sessions;
 use crate::sessions::record::{SESSIONS, SessionRecord, session_of};
 use crate::single_flight::SingleFlight;

@@ -20,9 +20,9 @@ use tokio::sync::watch;
 
 use crate::context::Context;
 use crate::deleted_tokens::idle_retention;
+use crate::dispatcher::Flows;
 use crate::options::Scope;
 use crate::record::encode;
-use crate::scheduler::Flows;
 
 /// Prefix of the keys of yield requests.
 pub(crate) const YIELDS: &str = "yields/";

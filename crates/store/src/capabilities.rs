@@ -20,6 +20,49 @@ pub struct Capabilities {
     pub value_bytes_max: usize,
     /// Settings of the server that weaken a guarantee, one sentence each.
     pub warnings: Vec<String>,
+    /// How the driver serves calls.
+    pub calls: CallLimits,
+}
+
+/// How many calls and keys a driver serves at once, and what its calls wait for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CallLimits {
+    /// How many reads, writes and messages it serves at once, beside its watches; at least 1. Further calls wait in the order
+    /// of their arrival, so a caller with priorities holds them back.
+    pub calls_max: usize,
+    /// Most keys of one [`get_batch`](crate::Store::get_batch) or [`write_batch`](crate::Store::write_batch). 1: the driver
+    /// has no batches.
+    pub batch_keys_max: usize,
+    /// Whether another transaction can lock a row, and a batch skips a write over a revision only for that reason.
+    /// [`write_if`](crate::Store::write_if) waits for such a row; a batch of one write, of any size, does not.
+    pub skips_locked_rows: bool,
+    /// Whether a batch keeps other writes waiting until its commit is durable, whatever their keys. More than one batch at a
+    /// time then gains nothing.
+    pub commits_in_turn: bool,
+    /// Whether repeated reads of a key show a change sooner than a watch does, and delay no write.
+    pub favours_polling: bool,
+}
+
+impl CallLimits {
+    /// The same for a store whose batches are not used.
+    #[must_use]
+    pub fn without_batches(self) -> Self {
+        CallLimits { batch_keys_max: 1, skips_locked_rows: false, commits_in_turn: false, ..self }
+    }
+}
+
+/// For a driver without a pool and without batches.
+impl Default for CallLimits {
+    fn default() -> Self {
+        CallLimits {
+            // Enough to keep a distant database busy, and few enough that a further call waits only briefly there.
+            calls_max: 128,
+            batch_keys_max: 1,
+            skips_locked_rows: false,
+            commits_in_turn: false,
+            favours_polling: false,
+        }
+    }
 }
 
 /// Whether reads are current.

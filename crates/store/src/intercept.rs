@@ -86,11 +86,11 @@ struct Intercepted<I> {
 #[deny(clippy::missing_trait_methods)]
 impl<I: Interceptor> Store for Intercepted<I> {
     fn capabilities(&self) -> Capabilities {
-        self.store.capabilities()
-    }
-
-    fn calls_max(&self) -> usize {
-        self.store.calls_max()
+        let mut capabilities = self.store.capabilities();
+        if !self.interceptor.allows_batches() {
+            capabilities.calls = capabilities.calls.without_batches();
+        }
+        capabilities
     }
 
     async fn upgrade_layout(&self) -> Result<(), StoreError> {
@@ -164,18 +164,6 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.interceptor.inspect(request);
         let send = || self.store.write_above(key, value.clone(), expected, floor);
         self.interceptor.execute(request, send).await
-    }
-
-    fn batch_keys_max(&self) -> usize {
-        if self.interceptor.allows_batches() { self.store.batch_keys_max() } else { 1 }
-    }
-
-    fn skips_locked_rows(&self) -> bool {
-        self.interceptor.allows_batches() && self.store.skips_locked_rows()
-    }
-
-    fn commits_in_turn(&self) -> bool {
-        self.interceptor.allows_batches() && self.store.commits_in_turn()
     }
 
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {

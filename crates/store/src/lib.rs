@@ -49,7 +49,7 @@ mod url_aliases;
 mod url_parser;
 pub mod vet;
 
-pub use capabilities::{Capabilities, Reads, Survives};
+pub use capabilities::{CallLimits, Capabilities, Reads, Survives};
 pub use cursor::Cursor;
 pub use driver_info::DriverInfo;
 #[cfg(feature = "mysql")]

@@ -13,9 +13,6 @@ use crate::key::{Key, Prefix, Topic};
 use crate::position::Position;
 use crate::revision::{Expected, Revision};
 
-/// See [`Store::calls_max`]. Enough to keep a distant database busy, and few enough that a further call waits only briefly there.
-const MULTIPLEXED_CALLS_MAX: usize = 128;
-
 /// A key-value store with conditional writes. Each sentence here that needs no crash is checked by
 /// [`conformance`](mod@crate::conformance).
 ///
@@ -40,12 +37,6 @@ const MULTIPLEXED_CALLS_MAX: usize = 128;
 pub trait Store: Send + Sync + 'static {
     /// What the database supports, and what it guarantees with its present settings.
     fn capabilities(&self) -> Capabilities;
-
-    /// How many reads, writes and messages the driver serves at once, beside its watches; at least 1. Further calls wait in the
-    /// order of their arrival, so a caller with priorities holds them back. The default is for drivers without a pool.
-    fn calls_max(&self) -> usize {
-        MULTIPLEXED_CALLS_MAX
-    }
 
     /// Changes tables of an older layout to the present one. Contents, revisions and cursors stay, and the store also works after
     /// an error. It can delay all writes, so only an operator's request calls it.
@@ -136,23 +127,6 @@ pub trait Store: Send + Sync + 'static {
         self.write_if(key, Some(value), expected).await
     }
 
-    /// Most keys of one [`get_batch`](Store::get_batch) or [`write_batch`](Store::write_batch). 1: the driver has no batches.
-    fn batch_keys_max(&self) -> usize {
-        1
-    }
-
-    /// Whether another transaction can lock a row, and [`write_batch`](Store::write_batch) skips a write over a revision only
-    /// for that reason. [`write_if`](Store::write_if) waits for such a row; a batch of one write, of any size, does not.
-    fn skips_locked_rows(&self) -> bool {
-        false
-    }
-
-    /// Whether a batch keeps other writes waiting until its commit is durable, whatever their keys. More than one batch at a
-    /// time then gains nothing.
-    fn commits_in_turn(&self) -> bool {
-        false
-    }
-
     /// Reads different keys in one call, each like [`get`](Store::get). Returns a result for each, in their order.
     /// `None`: the key was skipped, and must be read alone.
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {
@@ -162,7 +136,7 @@ pub trait Store: Send + Sync + 'static {
     /// Writes different keys in one call, each on its own condition. The values have at most
     /// [`BATCH_BYTES_MAX`](crate::BATCH_BYTES_MAX) together. Returns a result for each write, in their order.
     /// `None`: the write was skipped and changed nothing. It must be sent alone, or later if its
-    /// [row is locked](Store::skips_locked_rows).
+    /// [row is locked](crate::CallLimits::skips_locked_rows).
     ///
     /// An error applies to all writes: after [`StoreError::Unknown`], any of them may be executed. Concurrent batches do not
     /// deadlock, whatever the order of their keys.

@@ -22,8 +22,9 @@ use futures::StreamExt;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tenure_store::{
-    Capabilities, Change, Cursor, Event, Expected, Found, Key, KeyWrite, Listed, Page, Position,
-    Prefix, Reads, Store, StoreError, Survives, Topic, VALUE_BYTES_MAX, WatchError, Written,
+    CallLimits, Capabilities, Change, Cursor, Event, Expected, Found, Key, KeyWrite, Listed, Page,
+    Position, Prefix, Reads, Store, StoreError, Survives, Topic, VALUE_BYTES_MAX, WatchError,
+    Written,
 };
 use tokio::sync::{Notify, broadcast, oneshot};
 
@@ -292,6 +293,8 @@ impl SimStore {
 impl Store for SimStore {
     fn capabilities(&self) -> Capabilities {
         let faults = self.faults();
+        // As in the SQL databases, which also have no counter for all keys.
+        let has_counters = faults.counts_per_key && faults.batch_keys_max > 1;
         Capabilities {
             driver: "simulated",
             native_watch: true,
@@ -301,6 +304,13 @@ impl Store for SimStore {
             survives: Survives::Failover,
             value_bytes_max: VALUE_BYTES_MAX,
             warnings: Vec::new(),
+            calls: CallLimits {
+                calls_max: faults.calls_max,
+                batch_keys_max: faults.batch_keys_max,
+                skips_locked_rows: has_counters,
+                commits_in_turn: has_counters,
+                favours_polling: false,
+            },
         }
     }
 
@@ -342,23 +352,6 @@ impl Store for SimStore {
     ) -> Result<Written, StoreError> {
         let write = KeyWrite { key: key.clone(), value: Some(value), expected, floor: Some(floor) };
         Ok(self.send(vec![write]).await?[0])
-    }
-
-    fn calls_max(&self) -> usize {
-        self.faults().calls_max
-    }
-
-    fn batch_keys_max(&self) -> usize {
-        self.faults().batch_keys_max
-    }
-
-    /// As in the SQL databases, which also have no counter for all keys.
-    fn skips_locked_rows(&self) -> bool {
-        self.faults().counts_per_key && self.batch_keys_max() > 1
-    }
-
-    fn commits_in_turn(&self) -> bool {
-        self.skips_locked_rows()
     }
 
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {

@@ -21,12 +21,12 @@ use crate::answers::refused;
 use crate::conditional_write::{ConditionalWrite, WriteOutcome};
 use crate::context::{read_error, unreadable_record};
 use crate::coordinator::Coordinator;
+use crate::dispatcher::Flow;
 use crate::meta::{Meta, meta_key};
 use crate::metrics::RestoredKind;
 use crate::options::Scope;
 use crate::pause::RECOVERING;
 use crate::record::{Authorship, BadRecord, decode_with_sections, encode, format_of};
-use crate::scheduler::Flow;
 
 /// Prefix of the records of API keys.
 const KEYS: &str = "keys/";

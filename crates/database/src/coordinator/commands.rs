@@ -6,8 +6,8 @@ use tenure_core::{Acquire, Answer, Command, LockName, Refusal, SubmitError, Unre
 
 use crate::answers::refused;
 use crate::coordinator::Coordinator;
+use crate::dispatcher::Flows;
 use crate::locks::worker::outcome::Reply;
-use crate::scheduler::Flows;
 use crate::sessions::Sharing;
 
 impl Coordinator {

@@ -14,10 +14,10 @@ use tenure_core::{
 
 use crate::answers::{partial_error, refused, unknown_lease};
 use crate::coordinator::Coordinator;
+use crate::dispatcher::Flows;
 use crate::locks::several::step::MultiLockStep;
 use crate::locks::several::visit::{OnRefusal, Visit};
 use crate::pause::RECOVERING;
-use crate::scheduler::Flows;
 use crate::sessions::{SessionError, Sharing};
 
 impl Coordinator {

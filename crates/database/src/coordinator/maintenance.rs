@@ -7,9 +7,9 @@ use futures::{StreamExt, stream};
 use tenure_store::{Expected, Key, Written};
 
 use crate::coordinator::Coordinator;
+use crate::dispatcher::Flow;
 use crate::locks::stored::record::lock_of;
 use crate::maintenance_timers::Deletion;
-use crate::scheduler::Flow;
 
 const ROUND_DELAY: Duration = Duration::from_millis(100);
 /// The delay after a round in which many deletions were in vain: another server does the same work, or the database is down.
@@ -93,7 +93,7 @@ impl Coordinator {
             .take(count)
             .map(|(record, deletion)| self.delete_record(record.into_key(), deletion));
         // A single deletion would lock a counter for a whole commit.
-        let at_once = at_once.max(self.context.batch_keys_max);
+        let at_once = at_once.max(self.context.call_limits.batch_keys_max);
         let results: Vec<bool> = stream::iter(deletions).buffer_unordered(at_once).collect().await;
         (results.len(), results.iter().filter(|is_deleted| **is_deleted).count())
     }

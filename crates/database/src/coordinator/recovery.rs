@@ -10,13 +10,13 @@ use tokio::sync::Notify;
 
 use crate::context::{read_error, unreadable_record};
 use crate::coordinator::Coordinator;
+use crate::dispatcher::Flow;
 use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::metrics::RestoredCounts;
 use crate::pause::Stage;
 use crate::record::{decode, encode};
 use crate::registry::{Observation, Participant, Registry, registry_key};
-use crate::scheduler::Flow;
 
 /// How often the registry is read during a pause, or after a failure.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -164,7 +164,8 @@ impl Coordinator {
             // After the read, so that a difference means that the record is the older one.
             if registry.loss != context.last_loss() {
                 context
-                    .read(flows, (), |store, ()| async move { store.find_last_loss().await })
+                    .dispatcher
+                    .query(flows, (), |store, ()| async move { store.find_last_loss().await })
                     .await?;
             }
             let Some(next) = self.observe_registry(&registry, order) else { return Ok(()) };

@@ -7,9 +7,9 @@ use futures::{StreamExt, stream};
 use tenure_core::SubmitError;
 
 use crate::coordinator::Coordinator;
+use crate::dispatcher::Flow;
 use crate::injected_bug::InjectedBug;
 use crate::options::Scope;
-use crate::scheduler::Flow;
 
 /// Records that are compared at once. They fill several batches.
 const CONCURRENT_MAX: usize = 512;

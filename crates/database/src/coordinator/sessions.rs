@@ -12,8 +12,8 @@ use tenure_runtime::Moment;
 use crate::answers::{partial_error, refused};
 use crate::context::REQUEST_TIMEOUT;
 use crate::coordinator::Coordinator;
+use crate::dispatcher::{Flow, Flows};
 use crate::injected_bug::InjectedBug;
-use crate::scheduler::{Flow, Flows};
 use crate::sessions::record::SessionRecord;
 use crate::sessions::{RELEASE_DELAY, SessionError, SessionStatus, Sharing};
 

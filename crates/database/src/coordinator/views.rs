@@ -6,9 +6,9 @@ use tenure_core::{
 };
 
 use crate::coordinator::Coordinator;
+use crate::dispatcher::Flows;
 use crate::locks::stored::record::LOCKS;
 use crate::options::Scope;
-use crate::scheduler::Flows;
 use crate::sessions::SessionStatus;
 use crate::sessions::record::SESSIONS;
 

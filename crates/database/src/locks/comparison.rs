@@ -9,8 +9,8 @@ use tenure_core::{
 };
 
 use crate::context::read_error;
+use crate::dispatcher::Flow;
 use crate::locks::Locks;
-use crate::scheduler::Flow;
 
 impl Locks {
     /// See [`Machine::numbered_requests`](tenure_core::Machine::numbered_requests). Only observed records count.

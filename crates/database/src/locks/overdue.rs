@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use tenure_core::{Deadline, LockName, SubmitError, Token, WallTime};
 
+use crate::dispatcher::Flows;
 use crate::locks::Locks;
 use crate::locks::cache::snapshot::RecordSnapshot;
-use crate::scheduler::Flows;
 
 /// The token of an overdue holder, or none for a delay, and how long this process must still observe it to end it.
 pub type Overdue = (Option<Token>, Duration);

@@ -12,11 +12,11 @@ use tenure_core::{
 use tokio::sync::oneshot;
 
 use crate::answers::refused;
+use crate::dispatcher::Flow;
 use crate::locks::Locks;
 use crate::locks::several::step::MultiLockStep;
 use crate::locks::worker::decide::acquire_of;
 use crate::locks::worker::outcome::Reply;
-use crate::scheduler::Flow;
 
 /// How long a reply waits for the search. Clients repeat a request 5 s after its response is due.
 const REPLY_DELAY_MAX: Duration = Duration::from_secs(2);

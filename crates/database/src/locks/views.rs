@@ -17,12 +17,12 @@ use tenure_core::{
 use tenure_runtime::Moment;
 
 use crate::context::read_error;
+use crate::dispatcher::{Activity, Flow, Flows};
 use crate::locks::Locks;
 use crate::locks::cache::entry::LockEntry;
 use crate::locks::cache::snapshot::RecordSnapshot;
 use crate::options::Scope;
 use crate::pause::RECOVERING;
-use crate::scheduler::{Activity, Flow, Flows};
 use crate::sessions::SessionStatus;
 
 impl Locks {

@@ -27,6 +27,7 @@ use tenure_runtime::Moment;
 use tenure_store::Revision;
 
 use crate::context::REQUEST_TIMEOUT;
+use crate::dispatcher::Flows;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::{LockEntry, PendingCommand, WorkItems};
@@ -35,7 +36,6 @@ use crate::locks::several::deadlock::PlannedRecords;
 use crate::locks::stored::record::lock_key;
 use crate::locks::worker::decide::{BatchInput, BatchResult, acquire_of, decide};
 use crate::options::Scope;
-use crate::scheduler::Flows;
 use crate::sessions::SessionError;
 use crate::sessions::entry::SessionValidity;
 use crate::yields::asks_to_yield;

@@ -9,12 +9,12 @@ use tokio::sync::oneshot;
 
 use crate::conditional_write::WriteOutcome;
 use crate::context::unreadable_record;
+use crate::dispatcher::{Flow, Flows};
 use crate::injected_bug::InjectedBug;
 use crate::maintenance_timers::MAINTENANCE_JITTER;
 use crate::options::Scope;
 use crate::rows::Rows;
 use crate::rows::record::{RowContent, RowRecord, row_of};
-use crate::scheduler::{Flow, Flows};
 
 /// How long the record of a deleted row is kept. No creation from before the deletion can arrive later than that.
 const TOMBSTONE_RETENTION: Duration = Duration::from_secs(3600);

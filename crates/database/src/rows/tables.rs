@@ -6,10 +6,10 @@ use tenure_store::{Expected, Found, Key, Prefix};
 use crate::answers::refused;
 use crate::conditional_write::{ConditionalWrite, WriteOutcome};
 use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
+use crate::dispatcher::Flows;
 use crate::injected_bug::InjectedBug;
 use crate::rows::record::{TableRecord, row_of, table_key};
 use crate::rows::{CONFLICT_RETRY_DELAY, Rows};
-use crate::scheduler::Flows;
 
 impl Rows {
     pub(crate) async fn make_table(

@@ -8,6 +8,7 @@ use tenure_core::{
 use tenure_store::{Found, Key, Page, Prefix, Versioned};
 
 use crate::context::{read_error, unreadable_record};
+use crate::dispatcher::Flows;
 use crate::options::Scope;
 use crate::rows::Rows;
 use crate::rows::index::TopicHash;
@@ -15,7 +16,6 @@ use crate::rows::record::{
     RowContent, RowRecord, TableRecord, after_table, all_tables, parts_of, row_key, row_of,
     table_key,
 };
-use crate::scheduler::Flows;
 use crate::sessions::SessionStatus;
 
 /// Records read at once.

@@ -11,7 +11,7 @@ use tenure_store::Expected;
 
 use crate::answers::refused;
 use crate::conditional_write::WriteOutcome;
-use crate::scheduler::Flows;
+use crate::dispatcher::Flows;
 use crate::sessions::record::{SessionRecord, hash_of};
 use crate::sessions::{SessionError, Sessions, Sharing};
 

@@ -7,10 +7,10 @@ use tenure_core::{SessionEnd, SessionId, SubmitError, Unready, long_timer};
 use tenure_store::{Expected, Revision};
 
 use crate::conditional_write::WriteOutcome;
+use crate::dispatcher::Flows;
 use crate::injected_bug::InjectedBug;
 use crate::maintenance_timers::MAINTENANCE_JITTER;
 use crate::options::Scope;
-use crate::scheduler::Flows;
 use crate::sessions::entry::SessionEntry;
 use crate::sessions::record::{SessionRecord, session_key};
 use crate::sessions::{RELEASE_DELAY, Sessions};

@@ -6,12 +6,13 @@ use std::time::Duration;
 use tenure_core::{LostGrant, SessionEnd, SessionHandle, SessionId, SubmitError, Unready};
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Revision};
+use tokio::sync::oneshot;
 
 use crate::conditional_write::WriteOutcome;
 use crate::context::REQUEST_TIMEOUT;
+use crate::delays::Round;
+use crate::dispatcher::{Activity, Flow, Flows};
 use crate::injected_bug::InjectedBug;
-use crate::scheduler::delays::Round;
-use crate::scheduler::{Activity, Flow, Flows, run_detached};
 use crate::sessions::entry::{SessionEntry, SessionValidity, unmatchable_secret};
 use crate::sessions::record::SessionRecord;
 use crate::sessions::{SessionError, Sessions};
@@ -32,7 +33,7 @@ pub(crate) enum Sharing {
 impl Sessions {
     /// Waits for the end of the current [`Round`], and returns its flow. `None`: this keep-alive joins none.
     pub(crate) async fn wait_for_round(&self, handle: &SessionHandle) -> Option<Flow> {
-        let (now, members_max) = (self.context.now(), self.context.batch_keys_max);
+        let (now, members_max) = (self.context.now(), self.context.call_limits.batch_keys_max);
         let entry = self.known(handle.id).filter(|_| members_max > 1)?;
         let idle_for = entry.state.lock().idle_for(now);
         let (_, record) = entry.state.lock().row.clone()?;
@@ -87,10 +88,11 @@ impl Sessions {
         id: SessionId,
         sharing: Sharing,
     ) -> Result<(Moment, Duration), SessionError> {
-        let sessions = self.clone();
-        let keep_alive = async move { sessions.write_keep_alive(&flow.into(), id, sharing).await };
-        let result = run_detached(&*self.context.runtime, keep_alive).await;
-        result.map_err(|_| SessionError::Submit(SubmitError::Unknown))?
+        let (sessions, (sender, result)) = (self.clone(), oneshot::channel());
+        self.context.spawn(async move {
+            drop(sender.send(sessions.write_keep_alive(&flow.into(), id, sharing).await));
+        });
+        result.await.map_err(|_| SessionError::Submit(SubmitError::Unknown))?
     }
 
     async fn write_keep_alive(

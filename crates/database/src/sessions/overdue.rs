@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tenure_core::{SessionId, SubmitError, WallTime};
 
-use crate::scheduler::Flows;
+use crate::dispatcher::Flows;
 use crate::sessions::Sessions;
 
 /// The longest TTL for which a client watches a holder. Up to this, a wrong hint costs only time.

@@ -9,10 +9,10 @@ use tenure_store::{Expected, Found, Revision};
 
 use crate::conditional_write::{ConditionalWrite, WriteOutcome};
 use crate::context::read_error;
+use crate::dispatcher::Flows;
 use crate::injected_bug::InjectedBug;
 use crate::metrics::RestoredKind;
 use crate::record::Authorship;
-use crate::scheduler::Flows;
 use crate::sessions::Sessions;
 use crate::sessions::entry::SessionState;
 use crate::sessions::record::{SessionRecord, session_key};

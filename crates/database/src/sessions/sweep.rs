@@ -11,8 +11,8 @@ use tenure_core::{SessionId, WallTime, long_timer};
 use tenure_store::{Expected, Page, Prefix};
 
 use crate::context::Context;
+use crate::dispatcher::Flow;
 use crate::options::Scope;
-use crate::scheduler::Flow;
 use crate::sessions::Sessions;
 use crate::sessions::end::ENDED_RETENTION;
 use crate::sessions::record::{SESSIONS, SessionRecord, session_key};

@@ -7,9 +7,9 @@ use tenure_core::SubmitError;
 
 use super::{Watcher, everything};
 use crate::context::{REQUEST_TIMEOUT, read_error};
+use crate::dispatcher::Flow;
 use crate::error::CallError;
 use crate::locks::stored::record::LOCKS;
-use crate::scheduler::Flow;
 use crate::watch_progress::{RETRY_DELAY, stale_reads};
 
 impl Watcher {

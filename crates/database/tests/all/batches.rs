@@ -143,16 +143,18 @@ async fn backlog_of_one_key_delays_another_only_briefly() {
 async fn callers_that_leave_do_not_affect_their_batch() {
     let (store, server) = server().await;
     store.take_write_calls();
-    // Two are sent alone. The third starts the batch and leaves; the fourth has left before.
+    // Two keep the others waiting. The third leaves during the next batch; the fourth has left before.
     let limits = [LONG, LONG, CALL_TIME * 3 / 2, CALL_TIME / 2, LONG, LONG];
     let began = Instant::now();
-    let time_to_open = async || {
+    let time_to_open = async |index| {
+        // Paused clock.
+        sleep(if index < 2 { Duration::ZERO } else { CALL_TIME / 4 }).await;
         open(&server, SESSION_TTL).await;
         began.elapsed()
     };
-    let times = join_all(limits.map(|limit| timeout(limit, time_to_open()))).await;
-    assert_eq!(times[4..], [Ok(2 * CALL_TIME), Ok(2 * CALL_TIME)]);
-    assert_eq!(store.take_write_calls(), [1, 1, 3]);
+    let times = (0..).zip(limits).map(|(index, limit)| timeout(limit, time_to_open(index)));
+    assert_eq!(join_all(times).await[4..], [Ok(2 * CALL_TIME), Ok(2 * CALL_TIME)]);
+    assert_eq!(store.take_write_calls(), [2, 3]);
 }
 
 #[tokio::test(start_paused = true)]

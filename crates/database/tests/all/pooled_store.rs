@@ -9,8 +9,8 @@ use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::BoxStream;
 use tenure_store::{
-    Capabilities, Change, Cursor, Event, Expected, Found, Key, Listed, Memory, Page, Prefix, Store,
-    StoreError, Topic, WatchError, Written,
+    CallLimits, Capabilities, Change, Cursor, Event, Expected, Found, Key, Listed, Memory, Page,
+    Prefix, Store, StoreError, Topic, WatchError, Written,
 };
 use tokio::sync::{Notify, Semaphore};
 
@@ -55,11 +55,8 @@ impl PooledStore {
 #[async_trait]
 impl Store for PooledStore {
     fn capabilities(&self) -> Capabilities {
-        self.memory.capabilities()
-    }
-
-    fn calls_max(&self) -> usize {
-        CONNECTIONS
+        let calls = CallLimits { calls_max: CONNECTIONS, ..CallLimits::default() };
+        Capabilities { calls, ..self.memory.capabilities() }
     }
 
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {

@@ -54,7 +54,7 @@ pub(super) async fn each_write_of_a_batch_has_its_own_result(
 }
 
 pub(super) async fn the_largest_batch_is_stored(fixture: &Fixture) -> Result<(), Violation> {
-    let count = fixture.store.batch_keys_max();
+    let count = fixture.store.capabilities().calls.batch_keys_max;
     let mut writes = creations(fixture, count);
     for (write, byte) in writes.iter_mut().zip((0..=u8::MAX).cycle()) {
         write.value = Some(vec![byte; BATCH_BYTES_MAX / count].into());
@@ -71,7 +71,8 @@ pub(super) async fn the_largest_batch_is_stored(fixture: &Fixture) -> Result<(),
 pub(super) async fn batches_in_opposite_orders_have_one_winner_for_each_key(
     fixture: &Fixture,
 ) -> Result<(), Violation> {
-    let mut writes = creations(fixture, KEYS.min(fixture.store.batch_keys_max()));
+    let mut writes =
+        creations(fixture, KEYS.min(fixture.store.capabilities().calls.batch_keys_max));
     for _ in 0..RACES {
         let reversed: Vec<_> = writes.iter().rev().cloned().collect();
         let (one, other) =
@@ -92,7 +93,7 @@ pub(super) async fn batches_in_opposite_orders_have_one_winner_for_each_key(
 
 pub(super) async fn a_watch_resumes_within_a_batch(fixture: &Fixture) -> Result<(), Violation> {
     let mut watch = watch_from_now(fixture, &fixture.prefix("")).await?;
-    let writes = creations(fixture, KEYS.min(fixture.store.batch_keys_max()));
+    let writes = creations(fixture, KEYS.min(fixture.store.capabilities().calls.batch_keys_max));
     let mut unreported = Vec::new();
     for (write, written) in writes.iter().zip(write_all(&*fixture.store, &writes).await?) {
         unreported.push((write.key.clone(), write.value.clone(), revision_of(written)?.order()));
@@ -127,7 +128,7 @@ fn creations(fixture: &Fixture, count: usize) -> Vec<KeyWrite> {
 /// Writes in batches, and then alone what the driver has skipped.
 async fn write_all(store: &dyn Store, writes: &[KeyWrite]) -> Result<Vec<Written>, Violation> {
     let mut all = Vec::new();
-    for batch in writes.chunks(store.batch_keys_max()) {
+    for batch in writes.chunks(store.capabilities().calls.batch_keys_max) {
         let results = store.write_batch(batch).await?;
         ensure!(results.len() == batch.len(), "{} writes gave {results:?}", batch.len());
         for (write, result) in batch.iter().zip(results) {
@@ -144,7 +145,7 @@ async fn write_all(store: &dyn Store, writes: &[KeyWrite]) -> Result<Vec<Written
 async fn read_all(store: &dyn Store, writes: &[KeyWrite]) -> Result<Vec<Found>, Violation> {
     let keys: Vec<Key> = writes.iter().map(|write| write.key.clone()).collect();
     let mut all = Vec::new();
-    for batch in keys.chunks(store.batch_keys_max()) {
+    for batch in keys.chunks(store.capabilities().calls.batch_keys_max) {
         let results = store.get_batch(batch).await?;
         ensure!(results.len() == batch.len(), "{} reads gave {results:?}", batch.len());
         for (key, result) in batch.iter().zip(results) {

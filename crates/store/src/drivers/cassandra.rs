@@ -31,9 +31,10 @@ use statements::{BatchResult, ConditionalWrite, Statements};
 use super::options;
 use crate::limits::check_size;
 use crate::{
-    Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, KEY_BYTES_MAX, Key, Listed,
-    MESSAGE_BYTES_MAX, OpenError, PAGE_ROWS_MAX, Page, Position, Prefix, Reads, Revision, Store,
-    StoreError, StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
+    CallLimits, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, KEY_BYTES_MAX,
+    Key, Listed, MESSAGE_BYTES_MAX, OpenError, PAGE_ROWS_MAX, Page, Position, Prefix, Reads,
+    Revision, Store, StoreError, StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError,
+    Written,
 };
 
 /// Changes to keep in each bucket, about a million in total. The same number of messages is kept.
@@ -298,6 +299,7 @@ impl Store for Cassandra {
             survives: self.survives,
             value_bytes_max: VALUE_BYTES_MAX,
             warnings: self.warnings.clone(),
+            calls: CallLimits::default(),
         }
     }
 

@@ -33,9 +33,9 @@ use self::protocol::{
 use self::watch::{ClusterPosition, EtcdWatch, WatchEvent};
 use crate::limits::check_size;
 use crate::{
-    Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, KeyWrite, Listed,
-    MESSAGE_BYTES_MAX, OpenError, Page, Position, Prefix, Reads, Revision, Store, StoreError,
-    StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
+    CallLimits, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, KeyWrite,
+    Listed, MESSAGE_BYTES_MAX, OpenError, Page, Position, Prefix, Reads, Revision, Store,
+    StoreError, StoreUrl, Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
 };
 
 /// The default path.
@@ -303,6 +303,7 @@ impl Store for Etcd {
             survives: self.0.survives,
             value_bytes_max: VALUE_BYTES_MAX,
             warnings: self.0.warnings.clone(),
+            calls: CallLimits { batch_keys_max: batch::KEYS_MAX, ..CallLimits::default() },
         }
     }
 
@@ -333,10 +334,6 @@ impl Store for Etcd {
     ) -> Result<Written, StoreError> {
         check_size(value.as_ref(), VALUE_BYTES_MAX)?;
         self.0.write(key, value, expected).await.map_err(EtcdError::into_write_error)
-    }
-
-    fn batch_keys_max(&self) -> usize {
-        batch::KEYS_MAX
     }
 
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {

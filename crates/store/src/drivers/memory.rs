@@ -11,7 +11,7 @@ use futures::stream::{self, BoxStream};
 use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 
-use crate::capabilities::{Capabilities, Reads, Survives};
+use crate::capabilities::{CallLimits, Capabilities, Reads, Survives};
 use crate::cursor::Cursor;
 use crate::driver_info::DriverInfo;
 use crate::error::{StoreError, WatchError};
@@ -151,6 +151,7 @@ impl Store for Memory {
             survives: Survives::Nothing,
             value_bytes_max: VALUE_BYTES_MAX,
             warnings: Vec::new(),
+            calls: CallLimits::default(),
         }
     }
 

@@ -19,10 +19,10 @@ use sqlx::mysql::MySqlConnection;
 use tokio::time::timeout_at;
 
 use super::sql::{
-    self, BATCH_KEYS_MAX, ChangeRange, Changes, KeyRead, LowMarks, MessageRows, Messages, Pool,
-    QueryError, Range, Row, Shared, SqlOptions, SqlStore, Tables, Write,
+    self, ChangeRange, Changes, KeyRead, LowMarks, MessageRows, Messages, Pool, QueryError, Range,
+    Row, Shared, SqlOptions, SqlStore, Tables, Write,
 };
-use crate::capabilities::{Capabilities, Reads, Survives};
+use crate::capabilities::{CallLimits, Capabilities, Reads, Survives};
 use crate::driver_info::DriverInfo;
 use crate::error::{OpenError, StoreError};
 use crate::key::{Key, Topic};
@@ -96,6 +96,13 @@ impl Tables for MySql {
     const PARTITIONS: usize = 16;
 
     fn capabilities(&self) -> Capabilities {
+        let calls = CallLimits {
+            skips_locked_rows: true,
+            // InnoDB frees the counters before its own sync, but after that of a binary log.
+            commits_in_turn: self.has_binary_log,
+            favours_polling: true,
+            ..self.options.call_limits()
+        };
         Capabilities {
             driver: "mysql",
             native_watch: false,
@@ -105,24 +112,8 @@ impl Tables for MySql {
             survives: Survives::Restart,
             value_bytes_max: VALUE_BYTES_MAX,
             warnings: self.warnings.clone(),
+            calls: if self.has_batches { calls } else { calls.without_batches() },
         }
-    }
-
-    fn connections_max(&self) -> usize {
-        self.options.connections_max
-    }
-
-    fn batch_keys_max(&self) -> usize {
-        if self.has_batches { BATCH_KEYS_MAX } else { 1 }
-    }
-
-    fn skips_locked_rows(&self) -> bool {
-        self.has_batches
-    }
-
-    /// InnoDB frees the counters before its own sync, but after that of a binary log.
-    fn commits_in_turn(&self) -> bool {
-        self.has_batches && self.has_binary_log
     }
 
     fn id(&self) -> &str {

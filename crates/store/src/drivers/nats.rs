@@ -25,7 +25,7 @@ use self::connection::{NatsConnection, PutError, unavailable};
 use self::subjects::Subjects;
 use crate::limits::check_size;
 use crate::{
-    Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
+    CallLimits, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
     MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, Page, Position, Prefix, Reads, Store, StoreError, Survives,
     Topic, Versioned, WatchError, Written,
 };
@@ -251,6 +251,7 @@ impl Store for Nats {
             survives: self.0.survives,
             value_bytes_max: self.0.value_bytes_max,
             warnings: self.0.warnings.clone(),
+            calls: CallLimits::default(),
         }
     }
 

@@ -22,10 +22,10 @@ use futures::stream::BoxStream;
 use tokio::time::timeout_at;
 
 use super::sql::{
-    self, BATCH_KEYS_MAX, ChangeRange, Changes, KeyRead, LowMarks, Pool, QueryError, Range, Row,
-    Shared, SqlOptions, SqlStore, Tables, Write,
+    self, ChangeRange, Changes, KeyRead, LowMarks, Pool, QueryError, Range, Row, Shared,
+    SqlOptions, SqlStore, Tables, Write,
 };
-use crate::capabilities::{Capabilities, Reads, Survives};
+use crate::capabilities::{CallLimits, Capabilities, Reads, Survives};
 use crate::driver_info::DriverInfo;
 use crate::error::{OpenError, StoreError};
 use crate::key::{Key, Topic};
@@ -115,23 +115,12 @@ impl Tables for Postgres {
             survives: self.survives,
             value_bytes_max: VALUE_BYTES_MAX,
             warnings: self.warnings.clone(),
+            calls: CallLimits {
+                skips_locked_rows: true,
+                commits_in_turn: true,
+                ..self.options.call_limits()
+            },
         }
-    }
-
-    fn connections_max(&self) -> usize {
-        self.options.connections_max
-    }
-
-    fn batch_keys_max(&self) -> usize {
-        BATCH_KEYS_MAX
-    }
-
-    fn skips_locked_rows(&self) -> bool {
-        true
-    }
-
-    fn commits_in_turn(&self) -> bool {
-        true
     }
 
     fn id(&self) -> &str {

@@ -26,7 +26,7 @@ use writes::Writer;
 
 use crate::limits::check_size;
 use crate::{
-    Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
+    CallLimits, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
     MESSAGE_BYTES_MAX, OpenError, Page, Position, Prefix, Reads, Store, StoreError, StoreUrl,
     Survives, Topic, WatchError, Written,
 };
@@ -35,6 +35,9 @@ use crate::{
 const PORT: u16 = 12246;
 const WARNING: &str =
     "efficiency only: RAMCloud can lose the table and its locks if all servers stop at once";
+
+/// Connections that are left to watches.
+const WATCH_CONNECTIONS: usize = 2;
 
 /// Facts about the driver.
 pub(super) const INFO: DriverInfo = DriverInfo {
@@ -80,12 +83,11 @@ impl Store for RamCloud {
             survives: INFO.survives,
             value_bytes_max: INFO.value_bytes_max,
             warnings: vec![WARNING.into()],
+            calls: CallLimits {
+                calls_max: cluster::CONNECTIONS_MAX - WATCH_CONNECTIONS,
+                ..CallLimits::default()
+            },
         }
-    }
-
-    fn calls_max(&self) -> usize {
-        // The others are left to watches.
-        cluster::CONNECTIONS_MAX - 2
     }
 
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {

@@ -39,9 +39,9 @@ use super::options::{self, jittered};
 use super::silence::SilenceDetector;
 use crate::limits::check_size;
 use crate::{
-    BadUrl, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
-    OpenError, Page, Position, Prefix, Reads, Revision, Store, StoreError, StoreUrl, Survives,
-    Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
+    BadUrl, CallLimits, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key,
+    Listed, OpenError, Page, Position, Prefix, Reads, Revision, Store, StoreError, StoreUrl,
+    Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
 };
 
 const PORT: u16 = 6379;
@@ -115,6 +115,7 @@ pub(super) async fn open(url: &StoreUrl) -> Result<Redis, OpenError> {
         survives: Survives::Restart,
         value_bytes_max: VALUE_BYTES_MAX,
         warnings: Vec::new(),
+        calls: CallLimits::default(),
     };
     let mut inner = RedisInner {
         nodes,

@@ -29,7 +29,7 @@ use self::error::ReqlError;
 use self::feed::SharedChangefeed;
 use crate::limits::check_size;
 use crate::{
-    Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
+    CallLimits, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
     MESSAGE_BYTES_MAX, OpenError, Page, Position, Prefix, Store, StoreError, StoreUrl, Survives,
     Topic, WatchError, Written,
 };
@@ -78,6 +78,7 @@ impl Store for RethinkDb {
             survives: self.survives,
             value_bytes_max: INFO.value_bytes_max,
             warnings: Vec::new(),
+            calls: CallLimits::default(),
         }
     }
 

@@ -45,6 +45,5 @@ pub(super) use store::SqlStore;
 #[cfg(any(feature = "mysql", feature = "sqlite"))]
 pub(super) use tables::CHANGES_READ_MAX;
 pub(super) use tables::{
-    BATCH_KEYS_MAX, CHANGES_AGE_MAX, ChangeRange, Changes, KeyRead, Range, Row, Shared, Tables,
-    Write, number,
+    CHANGES_AGE_MAX, ChangeRange, Changes, KeyRead, Range, Row, Shared, Tables, Write, number,
 };

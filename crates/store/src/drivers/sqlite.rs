@@ -13,8 +13,8 @@ use futures::stream::BoxStream;
 use tokio::time::timeout_at;
 
 use super::sql::{
-    self, BATCH_KEYS_MAX, ChangeRange, Changes, KeyRead, MessageRows, Messages, Pool, QueryError,
-    Range, Row, Shared, SqlOptions, SqlStore, Tables, Write,
+    self, ChangeRange, Changes, KeyRead, MessageRows, Messages, Pool, QueryError, Range, Row,
+    Shared, SqlOptions, SqlStore, Tables, Write,
 };
 use crate::capabilities::{Capabilities, Reads, Survives};
 use crate::driver_info::DriverInfo;
@@ -77,15 +77,8 @@ impl Tables for Sqlite {
             survives: Survives::Restart,
             value_bytes_max: VALUE_BYTES_MAX,
             warnings: self.warnings.clone(),
+            calls: self.options.call_limits(),
         }
-    }
-
-    fn connections_max(&self) -> usize {
-        self.options.connections_max
-    }
-
-    fn batch_keys_max(&self) -> usize {
-        BATCH_KEYS_MAX
     }
 
     fn id(&self) -> &str {

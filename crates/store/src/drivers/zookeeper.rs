@@ -29,7 +29,7 @@ use self::rows::{WriteBase, order, versioned};
 use self::session::Session;
 use crate::limits::check_size;
 use crate::{
-    Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
+    CallLimits, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key, Listed,
     MESSAGE_BYTES_MAX, Page, Position, Prefix, Reads, Store, StoreError, Survives, Topic,
     WatchError, Written,
 };
@@ -103,6 +103,7 @@ impl Store for ZooKeeper {
             survives: self.0.survives,
             value_bytes_max: VALUE_BYTES_MAX,
             warnings: self.0.warnings.clone(),
+            calls: CallLimits::default(),
         }
     }
 

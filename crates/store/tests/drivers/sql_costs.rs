@@ -60,7 +60,7 @@ async fn check_locked_row(store: &dyn Store, lock_row: impl Future) {
     let large = Some(Bytes::from(vec![7; store.capabilities().value_bytes_max]));
     let large = [KeyWrite { value: large, ..next_write(store, "free").await }];
     assert!(matches!(store.write_batch(&large).await.unwrap()[..], [Some(Written::At(_))]));
-    assert!(store.skips_locked_rows());
+    assert!(store.capabilities().calls.skips_locked_rows);
     assert_eq!(text(store, "locked").await, "first");
 }
 
@@ -239,8 +239,8 @@ async fn a_user_who_cannot_create_the_procedure_works_without_batches() {
     MARIADB.run(&database, grant);
     let url = address(&*MARIADB, "guest:p", &database).parse().unwrap();
     let store = tenure_store::open(&url).await.unwrap();
-    assert_eq!(store.batch_keys_max(), 1);
+    assert_eq!(store.capabilities().calls.batch_keys_max, 1);
     create(&*store, "k").await;
     drop(open(&*MARIADB, MARIADB.port, &database, "").await);
-    assert!(tenure_store::open(&url).await.unwrap().batch_keys_max() > 1);
+    assert!(tenure_store::open(&url).await.unwrap().capabilities().calls.batch_keys_max > 1);
 }

@@ -289,6 +289,7 @@ mod tests {
             survives: Survives::Nothing,
             value_bytes_max: 1,
             warnings: vec!["efficiency only: it forgets".into(), "another".into()],
+            calls: Default::default(),
         };
         assert_eq!(weakness(&capabilities), Some("it forgets"));
         capabilities.warnings.clear();

@@ -17,6 +17,8 @@ use tokio::sync::oneshot;
 use crate::answers::refused;
 use crate::checkpoint::Countdown;
 use crate::context::Context;
+use crate::delays::Contention;
+use crate::dispatcher::{Activity, Flow, Flows};
 use crate::locks::cache::observed_deadlines::ObservedDeadlines;
 use crate::locks::cache::remembered::Remembered;
 use crate::locks::cache::snapshot::{RecordSnapshot, RecordSummary};
@@ -25,8 +27,6 @@ use crate::locks::worker::decide::{Listener, ListenerResults, is_sessionless};
 use crate::locks::worker::outcome::Reply;
 use crate::locks::worker::pending::PendingQueue;
 use crate::options::Scope;
-use crate::scheduler::delays::Contention;
-use crate::scheduler::{Activity, Flow, Flows};
 
 /// How much earlier than here another coordinator may end a wait, in addition to 2 % of it: the clocks of both may be
 /// wrong by 1 %.
@@ -132,7 +132,7 @@ pub(crate) struct EntryState {
     pub(crate) summary: RecordSummary,
     pub(crate) deadlines: ObservedDeadlines,
     pub(crate) pending: PendingQueue<PendingCommand>,
-    /// The scheduler's flows (queues) in which the calls of the running worker wait. A new command adds its own flow,
+    /// The dispatcher's flows (queues) in which the calls of the running worker wait. A new command adds its own flow,
     /// so that an urgent one speeds up the batch before it.
     flows: Option<Arc<Flows>>,
     /// How many resyncs (lists of all records) had begun when the record was last seen. A lock that a resync has not
@@ -326,7 +326,7 @@ impl EntryState {
         self.pending.push(flow, command)
     }
 
-    /// The scheduler's flow for work that no command has asked for: serving waiters, expiry and disconnects.
+    /// The dispatcher's flow for work that no command has asked for: serving waiters, expiry and disconnects.
     fn own_flow(&self, now: Moment) -> Option<Flow> {
         let Some(waiter) = self.waiters.values().next() else {
             let ends_something =

@@ -11,6 +11,7 @@ use tenure_store::{Expected, Found, Revision, StoreError};
 
 use crate::context::unreadable_record;
 use crate::deleted_tokens::{collection_time, idle_retention};
+use crate::dispatcher::Flows;
 use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
@@ -23,7 +24,6 @@ use crate::locks::stored::record::{LockRecord, lock_key};
 use crate::maintenance_timers::{Deletion, MAINTENANCE_JITTER};
 use crate::options::Scope;
 use crate::record::BadRecord;
-use crate::scheduler::Flows;
 use crate::timers::TimerSubject;
 
 /// How often a record is read while its pages are deleted faster than they can be read.

@@ -7,9 +7,9 @@ use std::time::Duration;
 use tenure_core::{LockName, Page, SubmitError, Unready};
 
 use crate::context::read_error;
+use crate::dispatcher::Flow;
 use crate::locks::Locks;
 use crate::locks::views::lists::NAMES_MAX;
-use crate::scheduler::Flow;
 
 /// Delay before a failed read is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(200);

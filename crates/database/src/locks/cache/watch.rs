@@ -11,12 +11,12 @@ use tenure_runtime::Moment;
 use tenure_store::{Change, Found, Page, Prefix, Revision, StoreError, Versioned, WatchError};
 
 use crate::context::REQUEST_TIMEOUT;
+use crate::dispatcher::Flow;
 use crate::error::CallError;
 use crate::locks::Locks;
 use crate::locks::cache::entry::LockEntry;
 use crate::locks::cache::snapshot::RecordSnapshot;
 use crate::locks::stored::record::{lock_changes, lock_key, lock_of};
-use crate::scheduler::Flow;
 
 /// How often the task that watches a single lock checks whether there are still waiters.
 const WAITERS_CHECK_INTERVAL: Duration = Duration::from_secs(5);

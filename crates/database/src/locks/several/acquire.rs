@@ -35,12 +35,12 @@ use tenure_runtime::Moment;
 use tokio::sync::oneshot;
 
 use crate::answers::refused;
+use crate::dispatcher::Flow;
 use crate::locks::Locks;
 use crate::locks::several::step::MultiLockStep;
 use crate::locks::several::visit::{OnRefusal, Visit, merge_grants};
 use crate::locks::worker::decide::age_answer;
 use crate::locks::worker::outcome::{MultiLockProgress, Outcome, Reply, WaitTarget};
-use crate::scheduler::Flow;
 
 /// Delay between attempts to release what a failed request left in a session.
 const UNDO_RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -7,10 +7,10 @@ use tenure_core::{Acquire, KnownRecords, LockName, RecordState, SubmitError, Tic
 use tenure_runtime::Moment;
 use tenure_store::Expected;
 
+use crate::dispatcher::Flows;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::LockEntry;
-use crate::scheduler::Flows;
 
 /// For each lock whose record is being written: the condition of the write, and the state if it succeeds.
 pub(crate) type PlannedStates = BTreeMap<LockName, (Expected, Arc<RecordState>)>;

@@ -25,7 +25,8 @@ use tenure_core::{LockName, long_timer};
 use tenure_store::{Expected, Found, Key, KeyWrite, Written};
 
 use crate::conditional_write::ConditionalWrite;
-use crate::context::{Context, REQUEST_TIMEOUT, unreadable_record};
+use crate::context::{Context, unreadable_record};
+use crate::dispatcher::{Flow, Flows};
 use crate::error::CallError;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
@@ -35,7 +36,6 @@ use crate::locks::stored::layout::TicketLayout;
 use crate::locks::stored::page::{PageId, PageRecord, TicketPage};
 use crate::locks::stored::record::{LockRecord, lock_key};
 use crate::options::Scope;
-use crate::scheduler::{Flow, Flows};
 
 impl Locks {
     /// Adds the pages of a record to `known`. Returns those that are absent.
@@ -200,13 +200,8 @@ impl Context {
         // Not by `send`, where a failure counts against readiness: clients are served as long as the record can be
         // written.
         let (key, value) = (record.id.key(), Some(record.encode()));
-        let written = self
-            .write_in_batch(
-                flows,
-                KeyWrite { key, value, expected: Expected::Absent, floor: None },
-                REQUEST_TIMEOUT,
-            )
-            .await;
+        let write = KeyWrite { key, value, expected: Expected::Absent, floor: None };
+        let written = self.dispatcher.write(flows, write, true).await;
         self.metrics.wrote(&written);
         let Ok(Written::At(revision)) = written else { return None };
         Some(Arc::new(TicketPage { record, revision }))

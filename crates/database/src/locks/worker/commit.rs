@@ -10,6 +10,7 @@ use tenure_store::Expected;
 
 use crate::conditional_write::{ABSENCE_TRUSTED_FOR, ConditionalWrite, WriteOutcome};
 use crate::context::REQUEST_TIMEOUT;
+use crate::dispatcher::Flows;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::{LockEntry, PendingCommand};
@@ -21,7 +22,6 @@ use crate::locks::stored::record::{LockRecord, lock_key};
 use crate::locks::worker::decide::BatchResult;
 use crate::locks::worker::{BatchOutcome, CommandBatch};
 use crate::record::{Author, Authorship};
-use crate::scheduler::Flows;
 
 /// Most holders and waiters of one lock.
 const TICKETS_MAX: usize = 20_000;

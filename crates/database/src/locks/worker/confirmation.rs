@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tenure_core::{Answer, LockName, Settled, SubmitError, Unready};
 use tenure_store::Expected;
 
+use crate::dispatcher::Flows;
 use crate::locks::Locks;
 use crate::locks::cache::entry::LockEntry;
 use crate::locks::stored::record::lock_key;
 use crate::locks::worker::decide::BatchResult;
-use crate::scheduler::Flows;
 
 impl Locks {
     /// Confirms the record behind a decision without a write, if a client will rely on it. False: decide again.

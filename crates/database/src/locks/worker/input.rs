@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use tenure_core::{Acquire, Command, Deadline, Life, RecordState, SubmitError, TicketId, Usage};
 
+use crate::dispatcher::Flows;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::LockEntry;
 use crate::locks::worker::CommandBatch;
 use crate::locks::worker::decide::BatchInput;
 use crate::locks::worker::session_checks::likely_sessions;
-use crate::scheduler::Flows;
 use crate::sessions::SessionStatus;
 
 impl Locks {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use tenure_core::Share;
 
-use crate::scheduler::Flow;
+use crate::dispatcher::Flow;
 
 /// Most commands of one class that wait for one record. Its flows share this.
 pub(crate) const PENDING_MAX: usize = 12_000;

@@ -122,7 +122,7 @@ impl Locks {
             Some(at) if !grace_extended => Some(at),
             _ => Some(now + GRACE_EXTENSION_INTERVAL),
         };
-        let is_soon = self.context.polls_busy_locks
+        let is_soon = self.context.call_limits.favours_polling
             && state.summary.state.ids().take(POLLED_MAX).any(|it| state.waiters.contains_key(&it));
         let pause = state.contended_pause(now).filter(|pause| is_soon && *pause < POLL_TIME_MAX);
         let poll_delay = pause.map(|pause| POLL_DELAY_MIN.max(pause / 8));

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tenure_core::LockName;
 
+use crate::dispatcher::Flows;
 use crate::injected_bug::InjectedBug;
 use crate::locks::Locks;
 use crate::locks::cache::entry::{EntryState, LockEntry};
@@ -16,7 +17,6 @@ use crate::locks::worker::decide::BatchResult;
 use crate::locks::worker::{BatchOutcome, CommandBatch};
 use crate::metrics::RestoredKind;
 use crate::options::Scope;
-use crate::scheduler::Flows;
 
 /// A program without a server does not see the changes of others. After this time, the record may have been deleted.
 const OWN_MEMORY_TRUSTED_FOR: Duration = Duration::from_secs(3600);

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use parking_lot::Mutex;
 use tenure_store::{
-    BATCH_BYTES_MAX, Capabilities, Change, Cursor, Event, Expected, Found, Key, KeyWrite, Listed,
-    Memory, Page, Prefix, Store, StoreError, Topic, WatchError, Written,
+    BATCH_BYTES_MAX, CallLimits, Capabilities, Change, Cursor, Event, Expected, Found, Key,
+    KeyWrite, Listed, Memory, Page, Prefix, Store, StoreError, Topic, WatchError, Written,
 };
 use tokio::time::sleep;
 
@@ -93,27 +93,18 @@ impl BatchingStore {
 #[async_trait]
 impl Store for BatchingStore {
     fn capabilities(&self) -> Capabilities {
-        Capabilities { driver: self.driver, ..self.memory.capabilities() }
-    }
-
-    fn calls_max(&self) -> usize {
-        5
-    }
-
-    fn batch_keys_max(&self) -> usize {
-        KEYS_MAX
-    }
-
-    fn skips_locked_rows(&self) -> bool {
-        matches!(self.driver, "postgres" | "mysql")
-    }
-
-    fn commits_in_turn(&self) -> bool {
-        self.driver == "postgres"
+        let calls = CallLimits {
+            calls_max: 5,
+            batch_keys_max: KEYS_MAX,
+            skips_locked_rows: matches!(self.driver, "postgres" | "mysql"),
+            commits_in_turn: self.driver == "postgres",
+            favours_polling: self.driver == "mysql",
+        };
+        Capabilities { driver: self.driver, calls, ..self.memory.capabilities() }
     }
 
     async fn check_connections(&self) -> bool {
-        self.skips_locked_rows()
+        self.capabilities().calls.skips_locked_rows
     }
 
     async fn get(&self, key: &Key) -> Result<Found, StoreError> {

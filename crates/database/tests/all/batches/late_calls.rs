@@ -178,13 +178,9 @@ async fn batch_whose_response_is_lost_leaves_the_server_ready() {
     let (faults, server) = server().await;
     let sessions = open_sessions(&server, 8).await;
     let status = server.watch_status();
-    let keep_alives = join_all(sessions.into_iter().map(|it| time_to_keep_alive(&server, it)));
-    tokio::join!(keep_alives, async {
-        // Paused clock. By then, the first was sent alone.
-        sleep(CALL_TIME / 2).await;
-        *faults.next.lock() = vec![Fault::LostResponse];
-    });
-    assert_eq!(server.metrics().unknown(), 7);
+    *faults.next.lock() = vec![Fault::LostResponse];
+    join_all(sessions.into_iter().map(|it| time_to_keep_alive(&server, it))).await;
+    assert_eq!(server.metrics().unknown(), 8);
     assert!(!status.has_changed().unwrap());
 }
 
@@ -209,6 +205,8 @@ async fn keep_alive_outlasts_silent_creations_before_it() {
     // The third shares the keep-alive's batch.
     for lock in ["a", "b", "c"] {
         tokio::spawn(time_to_grant(server.clone(), lasting(lock, Duration::ZERO)));
+        // Paused clock.
+        sleep(2 * CALL_TIME).await;
     }
     // Paused clock.
     sleep(PROMPTLY).await;

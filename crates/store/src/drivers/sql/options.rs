@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::capabilities::CallLimits;
 use crate::drivers::options::timeout;
 use crate::url::{BadUrl, StoreUrl};
 
@@ -10,6 +11,11 @@ const CHANGES_MAX: u64 = 1_000_000;
 
 /// Default number of connections.
 const CONNECTIONS_MAX: u64 = 10;
+/// Connections of the pool that are left to watches and trimming.
+const OWN_CONNECTIONS: usize = 2;
+
+/// Most keys of a batch.
+const BATCH_KEYS_MAX: usize = 128;
 
 /// URL options of all SQL databases.
 pub(crate) struct SqlOptions {
@@ -30,6 +36,11 @@ impl SqlOptions {
             changes_max: i64::try_from(changes.div_ceil(partitions)).unwrap_or(i64::MAX),
             connections_max: usize::try_from(connections.min(1_000)).unwrap_or(1),
         })
+    }
+
+    pub(crate) fn call_limits(&self) -> CallLimits {
+        let calls_max = self.connections_max.saturating_sub(OWN_CONNECTIONS).max(1);
+        CallLimits { calls_max, batch_keys_max: BATCH_KEYS_MAX, ..CallLimits::default() }
     }
 }
 

@@ -21,9 +21,6 @@ use crate::position::Position;
 use crate::revision::{Expected, Revision};
 use crate::store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Versioned, Written};
 
-/// Connections of the pool that are left to watches and trimming.
-const OWN_CONNECTIONS: usize = 2;
-
 /// A store made of tables. Clones of `Shared` keep it alive.
 pub(crate) struct SqlStore<T: Tables>(pub(crate) Arc<Shared<T>>);
 
@@ -104,10 +101,6 @@ impl<T: Tables> Store for SqlStore<T> {
         self.0.tables.capabilities()
     }
 
-    fn calls_max(&self) -> usize {
-        self.0.tables.connections_max().saturating_sub(OWN_CONNECTIONS).max(1)
-    }
-
     async fn upgrade_layout(&self) -> Result<(), StoreError> {
         self.0.tables.upgrade_layout().await
     }
@@ -169,18 +162,6 @@ impl<T: Tables> Store for SqlStore<T> {
     ) -> Result<Written, StoreError> {
         self.write(KeyWrite { key: key.clone(), value: Some(value), expected, floor: Some(floor) })
             .await
-    }
-
-    fn batch_keys_max(&self) -> usize {
-        self.0.tables.batch_keys_max()
-    }
-
-    fn skips_locked_rows(&self) -> bool {
-        self.0.tables.skips_locked_rows()
-    }
-
-    fn commits_in_turn(&self) -> bool {
-        self.0.tables.commits_in_turn()
     }
 
     async fn get_batch(&self, keys: &[Key]) -> Result<Vec<Option<Found>>, StoreError> {

@@ -13,9 +13,6 @@ use crate::error::StoreError;
 use crate::key::{Key, Prefix, Topic};
 use crate::store::Event;
 
-/// Most keys of a batch.
-pub(crate) const BATCH_KEYS_MAX: usize = 128;
-
 /// An expected revision that no key has. Such a write of a batch conflicts.
 pub(super) const NO_REVISION: i64 = -1;
 
@@ -153,24 +150,8 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
     /// See [`Store::announce_writes`](crate::Store::announce_writes).
     fn announce_writes(&self) {}
 
-    /// The size of the pool.
-    fn connections_max(&self) -> usize;
-
     /// The random id of the tables. Cursors of other tables are invalid.
     fn id(&self) -> &str;
-
-    /// See [`Store::batch_keys_max`](crate::Store::batch_keys_max).
-    fn batch_keys_max(&self) -> usize;
-
-    /// See [`Store::skips_locked_rows`](crate::Store::skips_locked_rows).
-    fn skips_locked_rows(&self) -> bool {
-        false
-    }
-
-    /// See [`Store::commits_in_turn`](crate::Store::commits_in_turn).
-    fn commits_in_turn(&self) -> bool {
-        false
-    }
 
     /// See [`Store::upgrade_layout`](crate::Store::upgrade_layout).
     async fn upgrade_layout(&self) -> Result<(), StoreError> {

@@ -3,7 +3,12 @@
 use parking_lot::Mutex;
 use tenure_core::{Command, KeyName, Target, WorkClass};
 use tokio::sync::Notify;
-use tokio::sync::futures::Notified;
+
+/// See [`Flow::priority`].
+pub(super) const PRIORITIES: usize = 4;
+pub(super) const RENEWAL_PRIORITY: usize = 0;
+/// The first priorities are those of essential work.
+pub(super) const ESSENTIAL_PRIORITIES: usize = 2;
 
 /// Work that waits in one queue. Flows take turns, so a backlog in one hardly delays the others.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -98,7 +103,9 @@ impl Flow {
     pub(super) fn priority(&self) -> usize {
         use Activity::{Health, KeepAlive, KeepAliveRound, Renewal};
         match (self.class, self.activity) {
-            (WorkClass::Essential, Health | KeepAlive | KeepAliveRound | Renewal) => 0,
+            (WorkClass::Essential, Health | KeepAlive | KeepAliveRound | Renewal) => {
+                RENEWAL_PRIORITY
+            }
             (WorkClass::Essential, _) => 1,
             (WorkClass::New, _) => 2,
             (WorkClass::Background, _) => 3,
@@ -136,16 +143,23 @@ impl Flows {
         }
     }
 
-    pub(super) fn flow(&self, index: usize) -> Option<Flow> {
-        self.flows.lock().get(index).cloned()
+    pub(super) fn all(&self) -> Vec<Flow> {
+        self.flows.lock().clone()
     }
 
     pub(crate) fn most_urgent(&self) -> Flow {
         self.flows.lock().iter().min_by_key(|flow| flow.priority()).cloned().unwrap_or(Flow::READ)
     }
 
-    pub(super) fn flow_added(&self) -> Notified<'_> {
-        self.flow_added.notified()
+    /// The flow with this index, once it is added.
+    pub(super) async fn wait_for(&self, index: usize) -> Flow {
+        loop {
+            let added = self.flow_added.notified();
+            if let Some(flow) = self.flows.lock().get(index) {
+                return flow.clone();
+            }
+            added.await;
+        }
     }
 
     /// Orders the calls of a flow. A write has the rank of the read before it: a second wait would use up the TTL that it grants.

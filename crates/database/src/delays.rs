@@ -1,12 +1,11 @@
-//! All rules by which a write waits although the database has room for it, in the order in which it meets them. They read no
-//! clock. `docs/design/database-calls.md` has the same list.
+//! The rules by which a command waits before its write is decided, so that it can share a write or a batch. They read no clock.
 
 use std::time::Duration;
 
 use tenure_core::{Command, Life};
 use tenure_runtime::Moment;
 
-/// 1. Periodic keep-alives of many sessions wait for the end of a round, so that they share a batch.
+/// Periodic keep-alives of many sessions wait for the end of a round, so that they share a batch.
 #[derive(Default)]
 pub(crate) struct Round {
     ends_at: Moment,
@@ -48,8 +47,8 @@ impl Round {
     }
 }
 
-/// 2. At a lock that passes quickly between coordinators, a new waiter is written with the next release here. A write of its
-///    own would conflict with those of the others.
+/// At a lock that passes quickly between coordinators, a new waiter is written with the next release here. A write of its
+/// own would conflict with those of the others.
 #[derive(Debug, Default)]
 pub(crate) struct Contention {
     changed_at: Moment,
@@ -81,17 +80,4 @@ impl Contention {
         let may_collect = is_server && matches!(acquire.life, Life::Session(_));
         !acquire.reentrant && !may_collect && acquire.wait >= Self::WAIT_MIN
     }
-}
-
-/// After this time, a request no longer waits for a running call, but only for a slot.
-pub(super) const BATCH_DELAY_MAX: Duration = Duration::from_millis(20);
-
-/// 3. A request waits for the end of a running call, at most until this time, to share the next call.
-pub(super) fn batch_delay(under_way: usize, last_call_at: Moment, now: Moment) -> Option<Moment> {
-    Some(last_call_at + BATCH_DELAY_MAX).filter(|until| delays_others(under_way) && now < *until)
-}
-
-/// Two clients could only take turns, so one request under way delays none.
-pub(super) fn delays_others(under_way: usize) -> bool {
-    under_way >= 2
 }
