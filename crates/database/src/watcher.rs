@@ -29,7 +29,8 @@ use tenure_core::{
     Action, Change, Revision as ChangeRevision, SessionFilter, SessionId, SubmitError,
 };
 use tenure_store::{
-    Change as Row, Cursor, Expected, Found, Key, Page, Prefix, Revision, StoreError, WatchError,
+    Change as Row, Cursor, Expected, Found, Key, Page, Prefix, Revision, StoreError, WatchDelay,
+    WatchError,
 };
 
 use crate::context::{Context, REQUEST_TIMEOUT, read_error, unreadable_record};
@@ -109,8 +110,7 @@ impl Watcher {
         let feed = &self.feed;
         let after = after.unwrap_or_else(|| feed.end());
         if self.context.scope == Scope::Own {
-            let can_wait = session.is_some_and(|filter| !filter.with_waits);
-            let delay = if can_wait { SESSION_CHANGES_DELAY } else { Duration::ZERO };
+            let delay = session.map(|filter| self.delay_of(filter)).unwrap_or_default();
             return feed.subscribe_directly(&self.context, self.direct(after, delay), session);
         }
         if let Some(filter) = session {
@@ -119,8 +119,22 @@ impl Watcher {
         feed.subscribe(&after).unwrap_or_else(|| {
             let skips = self.context.has(InjectedBug::SkipsAfterReconnect);
             let (watcher, from) = (self.clone(), if skips { feed.end() } else { after });
-            feed.replay(&self.context, from, move |from| watcher.direct(from, Duration::ZERO))
+            feed.replay(&self.context, from, move |from| {
+                watcher.direct(from, WatchDelay::default())
+            })
         })
+    }
+
+    /// For the changes of one session in a program without a server.
+    fn delay_of(&self, session: SessionFilter) -> WatchDelay {
+        let locks = self.locks.clone();
+        let is_urgent = move |key: &Key| {
+            session_of(key) == Some(session.id)
+                || lock_of(key).is_some_and(|name| locks.known_entry(&name).is_some())
+                || key.as_str().starts_with(YIELDS)
+        };
+        let time = if session.with_waits { Duration::ZERO } else { SESSION_CHANGES_DELAY };
+        WatchDelay { time, is_urgent: Some(Arc::new(is_urgent)) }
     }
 
     /// Reads the records whose keys begin with `prefix`.
@@ -309,11 +323,11 @@ impl Watcher {
 
     /// The changes after a cursor, read from the database. After missing changes the stream continues from the
     /// current state.
-    fn direct(self: &Arc<Self>, from: Cursor, delay: Duration) -> DirectReader {
-        let rows = self.context.store.watch_with_delay(everything(), from.clone(), delay);
-        let reading = (self.clone(), rows);
+    fn direct(self: &Arc<Self>, from: Cursor, delay: WatchDelay) -> DirectReader {
+        let rows = self.context.store.watch_with_delay(everything(), from.clone(), delay.clone());
+        let reading = (self.clone(), rows, delay);
         let is_own = self.context.scope == Scope::Own;
-        let events = stream::unfold(reading, move |(watcher, mut rows)| async move {
+        let events = stream::unfold(reading, move |(watcher, mut rows, delay)| async move {
             match rows.next().await {
                 Some(Ok(row)) => {
                     let changes = watcher.changes_of(&row);
@@ -324,7 +338,7 @@ impl Watcher {
                         watcher.observe_record(&row.key, row.value, row.revision).await;
                     }
                     let changes = changes.into_iter().map(|it| (row.cursor.clone(), it)).collect();
-                    Some(((Event::Changes(changes), row.cursor), (watcher, rows)))
+                    Some(((Event::Changes(changes), row.cursor), (watcher, rows, delay)))
                 }
                 Some(Err(WatchError::Resync)) | None => {
                     let cursor = watcher.wait_for_cursor().await;
@@ -332,8 +346,8 @@ impl Watcher {
                         watcher.locks.reread_known();
                     }
                     let store = &watcher.context.store;
-                    let rows = store.watch_with_delay(everything(), cursor.clone(), delay);
-                    Some(((Event::Resync(cursor.clone()), cursor), (watcher, rows)))
+                    let rows = store.watch_with_delay(everything(), cursor.clone(), delay.clone());
+                    Some(((Event::Resync(cursor.clone()), cursor), (watcher, rows, delay)))
                 }
             }
         });

@@ -1,7 +1,6 @@
 //! The one wrapper of a store.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -13,7 +12,7 @@ use crate::error::{StoreError, WatchError};
 use crate::key::{Key, Prefix, Topic};
 use crate::position::Position;
 use crate::revision::{Expected, Revision};
-use crate::store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Written};
+use crate::store::{Change, Event, Found, KeyWrite, Listed, Page, Store, WatchDelay, Written};
 
 /// Returns a store that passes each call to `store`, by way of `interceptor`.
 ///
@@ -212,7 +211,7 @@ impl<I: Interceptor> Store for Intercepted<I> {
         &self,
         prefix: Prefix,
         from: Cursor,
-        delay: Duration,
+        delay: WatchDelay,
     ) -> BoxStream<'static, Result<Change, WatchError>> {
         self.interceptor.inspect(Request::Watch(&prefix));
         self.store.watch_with_delay(prefix, from, delay)
@@ -232,6 +231,8 @@ impl<I: Interceptor> Store for Intercepted<I> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use parking_lot::Mutex;
 
     use super::*;
@@ -258,8 +259,8 @@ mod tests {
             Ok(Written::Conflict)
         }
 
-        fn watch_with_delay(&self, _: Prefix, _: Cursor, delay: Duration) -> Changes {
-            *self.delay.lock() = Some(delay);
+        fn watch_with_delay(&self, _: Prefix, _: Cursor, delay: WatchDelay) -> Changes {
+            *self.delay.lock() = Some(delay.time);
             Box::pin(futures::stream::empty())
         }
 
@@ -305,12 +306,13 @@ mod tests {
     async fn methods_with_a_default_reach_the_driver() {
         let driver = Arc::new(Driver::default());
         let store = intercept(driver.clone(), Arc::new(Transparent));
-        let delay = Duration::from_millis(20);
+        let time = Duration::from_millis(20);
+        let delay = WatchDelay { time, is_urgent: None };
         store
             .write_above(&Key::new("a").unwrap(), Bytes::new(), Expected::Absent, 7)
             .await
             .unwrap();
         drop(store.watch_with_delay(Prefix::new("").unwrap(), Cursor::new("0"), delay));
-        assert_eq!((*driver.floor.lock(), *driver.delay.lock()), (Some(7), Some(delay)));
+        assert_eq!((*driver.floor.lock(), *driver.delay.lock()), (Some(7), Some(time)));
     }
 }

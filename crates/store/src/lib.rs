@@ -75,6 +75,8 @@ pub use long_timer::shorten_long_timers;
 pub use paths::{PathResolver, UnclearPath, state_directory};
 pub use position::{PartitionOffset, Position};
 pub use revision::{Expected, Revision};
-pub use store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Versioned, Written};
+pub use store::{
+    Change, Event, Found, KeyFilter, KeyWrite, Listed, Page, Store, Versioned, WatchDelay, Written,
+};
 pub use url::{BadUrl, StoreUrl};
 pub use url_aliases::driver_of_scheme;

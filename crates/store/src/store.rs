@@ -1,5 +1,6 @@
 //! The [`Store`] trait.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -153,13 +154,12 @@ pub trait Store: Send + Sync + 'static {
     fn watch(&self, prefix: Prefix, from: Cursor)
     -> BoxStream<'static, Result<Change, WatchError>>;
 
-    /// Like [`watch`](Store::watch), for a reader that can wait: it may get each change up to `delay` later. So the
-    /// database reads the changes of that time at once, and not after each write.
+    /// Like [`watch`](Store::watch), for a reader that can wait.
     fn watch_with_delay(
         &self,
         prefix: Prefix,
         from: Cursor,
-        delay: Duration,
+        delay: WatchDelay,
     ) -> BoxStream<'static, Result<Change, WatchError>> {
         // Databases that send changes by themselves gain nothing from a delay.
         let _ = delay;
@@ -186,6 +186,18 @@ pub trait Store: Send + Sync + 'static {
     /// Receives the messages of these topics. [`Event::Listening`] marks the moment when the subscription is active,
     /// at first and after each interruption.
     fn subscribe(&self, topics: Vec<Topic>) -> BoxStream<'static, Event>;
+}
+
+/// Selects keys.
+pub type KeyFilter = Arc<dyn Fn(&Key) -> bool + Send + Sync>;
+
+/// How much later the reader of a watch may get changes. The default is no delay.
+#[derive(Clone, Default)]
+pub struct WatchDelay {
+    /// For each change. The database then reads the changes of that time at once, and not after each write.
+    pub time: Duration,
+    /// The changes of other keys may be some seconds late, unless an urgent one follows. `None`: all are urgent.
+    pub is_urgent: Option<KeyFilter>,
 }
 
 /// A value and its revision.

@@ -9,7 +9,7 @@ use futures::stream::BoxStream;
 
 use super::fixture::{Fixture, Violation, bytes, ensure, revision_of, wait_for};
 use super::lists::full_page;
-use crate::{Change, Cursor, Expected, Key, Prefix, Revision, WatchError, Written};
+use crate::{Change, Cursor, Expected, Key, Prefix, Revision, WatchDelay, WatchError, Written};
 
 /// Concurrent writers. Each has a key of its own, and all share one more.
 const WRITERS: usize = 8;
@@ -142,7 +142,8 @@ pub(super) async fn a_watch_resumes_from_a_cursor(fixture: &Fixture) -> Result<(
     }
     drop(watch);
     let cursor = cursor.ok_or_else(|| Violation("no change had a cursor".into()))?;
-    let mut watch = fixture.other.watch_with_delay(prefix, cursor, DELAY);
+    let delay = WatchDelay { time: DELAY, is_urgent: None };
+    let mut watch = fixture.other.watch_with_delay(prefix, cursor, delay);
     for number in 4..12 {
         if number >= 10 {
             revision = fixture.put(&fixture.key("k"), &number.to_string(), revision).await?;

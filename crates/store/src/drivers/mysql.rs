@@ -15,7 +15,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::BoxStream;
-use sqlx::mysql::MySqlConnection;
 use tokio::time::timeout_at;
 
 use super::sql::{
@@ -27,13 +26,13 @@ use crate::driver_info::DriverInfo;
 use crate::error::{OpenError, StoreError};
 use crate::key::{Key, Topic};
 use crate::limits::VALUE_BYTES_MAX;
-use crate::store::Event;
+use crate::store::{Event, KeyFilter};
 use crate::url::StoreUrl;
 
 use connector::MySqlConnector;
 pub use connector::connect_to_mysql;
 pub(super) use dialect::executor;
-use durability::DurableCounters;
+use durability::{DurableCounters, PoolConnection};
 
 /// Polling interval of the counters after a change, and the longest one without changes.
 const POLL_DELAY_MIN: Duration = Duration::from_millis(10);
@@ -121,7 +120,7 @@ impl Tables for MySql {
     }
 
     async fn check_connections(&self) -> bool {
-        self.pool.check().await;
+        self.pool.check(|connection| &mut **connection).await;
         true
     }
 
@@ -212,6 +211,15 @@ impl Tables for MySql {
         counters.await?.into_iter().map(sql::number).collect()
     }
 
+    async fn urgent_counters(&self, is_urgent: &KeyFilter) -> Result<Vec<u64>, StoreError> {
+        let counters = query!(self.pool, |connection| async {
+            let barrier = self.durable.before_read();
+            let counters = statements::counters(connection).await?;
+            barrier.confirm_urgent(connection, counters, is_urgent).await
+        });
+        counters.await?.into_iter().map(sql::number).collect()
+    }
+
     async fn changes(&self, range: &ChangeRange<'_>) -> Result<Vec<Changes>, StoreError> {
         let barrier = self.durable.before_read();
         let mut read =
@@ -266,7 +274,7 @@ impl MySql {
     /// Reads the counters, and waits until all writes up to them are durable.
     async fn durable_counters(
         &self,
-        connection: &mut MySqlConnection,
+        connection: &mut PoolConnection,
     ) -> Result<Vec<i64>, sqlx::Error> {
         let barrier = self.durable.before_read();
         let counters = statements::counters(connection).await?;

@@ -138,7 +138,7 @@ impl Tables for Postgres {
     }
 
     async fn check_connections(&self) -> bool {
-        self.pool.check().await;
+        self.pool.check(|connection| connection).await;
         true
     }
 

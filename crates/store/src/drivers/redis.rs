@@ -41,7 +41,7 @@ use crate::limits::check_size;
 use crate::{
     BadUrl, CallLimits, Capabilities, Change, Cursor, DriverInfo, Event, Expected, Found, Key,
     Listed, OpenError, Page, Position, Prefix, Reads, Revision, Store, StoreError, StoreUrl,
-    Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchError, Written,
+    Survives, Topic, VALUE_BYTES_MAX, Versioned, WatchDelay, WatchError, Written,
 };
 
 const PORT: u16 = 6379;
@@ -517,16 +517,16 @@ impl Store for Redis {
         prefix: Prefix,
         from: Cursor,
     ) -> BoxStream<'static, Result<Change, WatchError>> {
-        self.watch_with_delay(prefix, from, Duration::ZERO)
+        self.watch_with_delay(prefix, from, WatchDelay::default())
     }
 
     fn watch_with_delay(
         &self,
         prefix: Prefix,
         from: Cursor,
-        delay: Duration,
+        delay: WatchDelay,
     ) -> BoxStream<'static, Result<Change, WatchError>> {
-        watch::watch(self.0.clone(), prefix, &from, delay)
+        watch::watch(self.0.clone(), prefix, &from, delay.time)
     }
 
     async fn publish(&self, topic: &Topic, message: Bytes) -> Result<(), StoreError> {

@@ -38,6 +38,8 @@ pub(super) use messages::{MessageRows, Messages, subscribe_to_rows};
 pub(super) use options::SqlOptions;
 #[cfg(any(feature = "mysql", feature = "postgres"))]
 pub(super) use parameters::int;
+#[cfg(feature = "mysql")]
+pub(super) use partitions::key_of;
 pub(super) use partitions::prefix_end;
 pub(super) use pool::{Connect, ConnectError, Pool, QueryError};
 pub(super) use schema::{VERSION, check_version, new_id, unfit, warn_beside_row_locks};

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "a failed test must stop")]
 
+#[cfg(feature = "mysql")]
+mod barriers;
 #[cfg(feature = "cassandra")]
 mod cassandra;
 #[cfg(all(feature = "nats", feature = "zookeeper"))]

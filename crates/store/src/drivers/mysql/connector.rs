@@ -7,6 +7,7 @@ use sqlx::error::DatabaseError;
 use sqlx::mysql::{MySqlConnectOptions, MySqlConnection, MySqlSslMode};
 use sqlx::{AssertSqlSafe, ConnectOptions, Executor, query_as};
 
+use super::durability::PoolConnection;
 use super::{losses, role, statements};
 use crate::drivers::sql::{
     Connect, ConnectError, Host, HostSettings, Hosts, LowMarks, apply_settings, connect_for_guard,
@@ -103,16 +104,17 @@ pub(super) struct MySqlConnector {
 
 #[async_trait]
 impl Connect for MySqlConnector {
-    type Connection = MySqlConnection;
+    type Connection = PoolConnection;
 
-    async fn connect(&self) -> Result<MySqlConnection, ConnectError> {
+    async fn connect(&self) -> Result<PoolConnection, ConnectError> {
         let mut connection = self.hosts.connect().await?;
-        if is_galera(&mut connection).await? {
+        let is_galera = is_galera(&mut connection).await?;
+        if is_galera {
             losses::read_marks(&mut connection, &self.low_marks).await?;
         } else {
             losses::notice(&mut connection, &self.low_marks).await??;
         }
-        Ok(connection)
+        Ok(PoolConnection::new(connection, is_galera))
     }
 
     fn target(&self) -> Option<(u64, u64)> {

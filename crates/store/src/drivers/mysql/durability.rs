@@ -1,22 +1,28 @@
 //! Keeps reads from returning writes that a crash can take back.
 //!
 //! InnoDB shows a commit, and frees its rows, before the redo log is synced. After a crash, the commit is gone and its
-//! revision is used again. A binary log is synced before that, but a filter can leave the database out of it.
+//! revision is used again.
 //!
 //! So a read that has seen a revision which is not known to be durable commits a write of its own, the *barrier*, before it
 //! returns. The redo log is synced in order, so the barrier's response proves that all that was visible before it is durable.
 //! The barrier uses the connection of the read, because a new one could lead to a server that has crashed in between.
+//!
+//! A binary log is synced before the commit is shown, so it makes barriers needless, unless a filter leaves the database out of
+//! it. Reading the filters takes a privilege. Instead, the first barrier of a connection tells: only a transaction that is
+//! written to the binary log is committed in two phases.
 
 use std::collections::BTreeSet;
+use std::ops::{Deref, DerefMut};
 
 use parking_lot::Mutex;
 use sqlx::mysql::MySqlConnection;
-use sqlx::{AssertSqlSafe, Executor, Row as _, query, raw_sql};
+use sqlx::{AssertSqlSafe, Executor, Row as _, query, query_as, raw_sql};
 
 use super::role::{is_primary, role};
 use super::statements::error_number;
-use crate::drivers::sql::{Changes, KeyRead};
+use crate::drivers::sql::{Changes, KeyRead, key_of};
 use crate::key::Key;
+use crate::store::KeyFilter;
 
 /// It always changes its row, or there would be nothing to sync. The rows are in a table that every write needs anyway, in a
 /// partition that does not exist. A binary log keeps a row locked during the sync, so connections use different rows. On a
@@ -29,8 +35,18 @@ const BARRIER: &str = concat!(
 /// Changes nothing, but needs a permission without which no write succeeds.
 const EMPTY_INSERT: &str =
     "INSERT INTO tenure_change (p, n, `key`, prev) SELECT 0, 0, '', 0 FROM DUAL WHERE FALSE";
-/// Searching more changes for an absent key would cost more than a barrier.
+/// Searching more changes would cost more than a barrier.
 const CHANGES_SEARCHED_MAX: i64 = 256;
+
+/// A connection, and what is known of its server.
+pub(super) struct PoolConnection {
+    connection: MySqlConnection,
+    /// `None` until its first barrier.
+    needs_barriers: Option<bool>,
+}
+
+/// A partition, the number before its first change, and that of its last.
+type ChangeRanges = BTreeSet<(usize, i64, i64)>;
 
 /// For each counter, the highest number that is known to be durable.
 pub(super) struct DurableCounters(Mutex<Vec<i64>>);
@@ -40,6 +56,44 @@ pub(super) struct ReadBarrier<'a> {
     counters: &'a DurableCounters,
     /// From before the read. What becomes durable later may be another write with the same number, after a crash.
     durable: Vec<i64>,
+}
+
+impl PoolConnection {
+    /// Galera has replicated a commit before it shows it, and would refuse barriers of different nodes as deadlocks.
+    pub(super) fn new(connection: MySqlConnection, is_galera: bool) -> Self {
+        PoolConnection { connection, needs_barriers: is_galera.then_some(false) }
+    }
+
+    fn shows_only_durable(&self) -> bool {
+        self.needs_barriers == Some(false)
+    }
+
+    async fn make_durable(&mut self) -> Result<(), sqlx::Error> {
+        match self.needs_barriers {
+            Some(false) => {}
+            Some(true) => commit_barrier(self).await?,
+            None => {
+                let before = count_prepares(self).await?;
+                commit_barrier(self).await?;
+                self.needs_barriers = Some(count_prepares(self).await? == before);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Deref for PoolConnection {
+    type Target = MySqlConnection;
+
+    fn deref(&self) -> &MySqlConnection {
+        &self.connection
+    }
+}
+
+impl DerefMut for PoolConnection {
+    fn deref_mut(&mut self) -> &mut MySqlConnection {
+        &mut self.connection
+    }
 }
 
 impl DurableCounters {
@@ -64,7 +118,7 @@ impl ReadBarrier<'_> {
     /// Returns when the writes up to these numbers, which the connection has shown for these counters, are durable.
     pub(super) async fn confirm(
         &self,
-        connection: &mut MySqlConnection,
+        connection: &mut PoolConnection,
         shown: impl IntoIterator<Item = (usize, i64)>,
     ) -> Result<(), sqlx::Error> {
         let is_new = |(counter, number): &(usize, i64)| {
@@ -72,7 +126,7 @@ impl ReadBarrier<'_> {
         };
         let new = Vec::from_iter(shown.into_iter().filter(is_new));
         if !new.is_empty() {
-            commit_barrier(connection).await?;
+            connection.make_durable().await?;
         }
         new.into_iter().for_each(|(counter, number)| self.counters.raise(counter, number));
         Ok(())
@@ -82,18 +136,37 @@ impl ReadBarrier<'_> {
     /// they have changed one of the keys, an absent key gets the durable number as its floor, which needs no barrier.
     pub(super) async fn confirm_keys(
         &self,
-        connection: &mut MySqlConnection,
+        connection: &mut PoolConnection,
         keys: &[(usize, &Key)],
         reads: &mut [KeyRead],
     ) -> Result<(), sqlx::Error> {
         let partitions = || keys.iter().map(|(partition, _)| *partition);
-        if self.are_durable(connection, keys, reads).await? {
+        if !connection.shows_only_durable() && self.are_durable(connection, keys, reads).await? {
             for (partition, (newest, ..)) in partitions().zip(reads) {
                 *newest = self.durable[partition].min(*newest);
             }
             return Ok(());
         }
         self.confirm(connection, partitions().zip(reads.iter().map(|read| read.0))).await
+    }
+
+    /// Returns durable counters. Unless one of the later changes is urgent, they are those that were known, which needs no
+    /// barrier. Otherwise each of many idle programs would commit one for each keep-alive of every other.
+    pub(super) async fn confirm_urgent(
+        &self,
+        connection: &mut PoolConnection,
+        shown: Vec<i64>,
+        is_urgent: &KeyFilter,
+    ) -> Result<Vec<i64>, sqlx::Error> {
+        let pairs = || self.durable.iter().copied().zip(shown.iter().copied());
+        // The counter of messages has no changes, so a new message counts as urgent.
+        let new = pairs().enumerate().filter(|(_, (durable, shown))| shown > durable);
+        let ranges = new.map(|(counter, (durable, shown))| (counter, durable, shown)).collect();
+        if are_unchanged(connection, &ranges, &**is_urgent).await? {
+            return Ok(pairs().map(|(durable, shown)| durable.min(shown)).collect());
+        }
+        self.confirm(connection, shown.iter().copied().enumerate()).await?;
+        Ok(shown)
     }
 
     /// Leaves out the changes that are not known to be durable. A watch reads them again after the next poll of the counters.
@@ -106,12 +179,12 @@ impl ReadBarrier<'_> {
     /// Whether the last write of each key is known to be durable.
     async fn are_durable(
         &self,
-        connection: &mut MySqlConnection,
+        connection: &mut PoolConnection,
         keys: &[(usize, &Key)],
         reads: &[KeyRead],
     ) -> Result<bool, sqlx::Error> {
         let mut absent = Vec::new();
-        let mut ranges = BTreeSet::new();
+        let mut ranges = ChangeRanges::new();
         for (&(partition, key), &(newest, revision, _)) in keys.iter().zip(reads) {
             let durable = self.durable[partition];
             match revision {
@@ -123,7 +196,7 @@ impl ReadBarrier<'_> {
                 _ => {}
             }
         }
-        Ok(absent.is_empty() || are_unchanged(connection, &absent, &ranges).await?)
+        are_unchanged(connection, &ranges, |key| absent.contains(&key)).await
     }
 }
 
@@ -140,26 +213,28 @@ async fn commit_barrier(connection: &mut MySqlConnection) -> Result<(), sqlx::Er
     committed.map(drop)
 }
 
-/// Whether all changes in the ranges are still stored, and none is of these keys. A range is a partition, the number before
-/// its first change, and that of its last.
+/// How often the connection has begun a commit in two phases.
+async fn count_prepares(connection: &mut MySqlConnection) -> Result<Option<String>, sqlx::Error> {
+    let status = query_as("SHOW SESSION STATUS LIKE 'Handler_prepare'").fetch_optional(connection);
+    Ok(status.await?.map(|(_, count): (String, String)| count))
+}
+
+/// Whether all changes in the ranges are still stored, and none has a selected key.
 async fn are_unchanged(
     connection: &mut MySqlConnection,
-    keys: &[&Key],
-    ranges: &BTreeSet<(usize, i64, i64)>,
+    ranges: &ChangeRanges,
+    is_selected: impl Fn(&Key) -> bool,
 ) -> Result<bool, sqlx::Error> {
     let changes: i64 = ranges.iter().map(|(_, after, last)| last - after).sum();
-    if changes > CHANGES_SEARCHED_MAX {
-        return Ok(false);
+    if changes == 0 || changes > CHANGES_SEARCHED_MAX {
+        return Ok(changes == 0);
     }
     let ranges = ranges
         .iter()
         .map(|(partition, after, last)| format!("p = {partition} AND n > {after} AND n <= {last}"));
-    let keys = keys.iter().map(|key| format!("x'{}'", hex::encode(key.as_str())));
-    let count = format!(
-        "SELECT COUNT(*) FROM tenure_change WHERE ({}) AND `key` NOT IN ({})",
-        Vec::from_iter(ranges).join(" OR "),
-        Vec::from_iter(keys).join(", ")
-    );
-    let counted: i64 = connection.fetch_one(raw_sql(AssertSqlSafe(count))).await?.try_get(0)?;
-    Ok(counted == changes)
+    let keys =
+        format!("SELECT `key` FROM tenure_change WHERE {}", Vec::from_iter(ranges).join(" OR "));
+    let rows = connection.fetch_all(raw_sql(AssertSqlSafe(keys))).await?;
+    let keys = rows.iter().filter_map(|row| key_of(row.try_get(0).ok()?).ok());
+    Ok(keys.filter(|key| !is_selected(key)).count() == changes.unsigned_abs() as usize)
 }

@@ -7,15 +7,22 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
 use super::tables::{Shared, Tables};
 use super::watch_timeout::WatchTimeout;
 use crate::drivers::options::jittered;
 use crate::key::Key;
+use crate::store::KeyFilter;
 
 /// How many own changes are kept for a slow watch, and the size of the largest. It reads the others from the database.
 const OWN_CHANGES_MAX: usize = 1_024;
 const OWN_VALUE_BYTES_MAX: usize = 32 * 1024;
+/// How long polls may leave out changes that are urgent for no watch.
+const DEFERRAL_MAX: Duration = Duration::from_secs(5);
+
+/// The keys whose changes are urgent for a watch. `None`: all.
+pub(super) type Interest = Option<KeyFilter>;
 
 /// A committed write, and its place among the changes.
 #[derive(Clone)]
@@ -100,7 +107,28 @@ impl KnownCounters {
 
 /// The task that checks the database while there are watches or subscriptions.
 #[derive(Default)]
-pub(super) struct ChangePoller(Mutex<Weak<PollerGuard>>);
+pub(super) struct ChangePoller {
+    task: Mutex<Weak<PollerGuard>>,
+    interests: Mutex<Vec<Weak<Interest>>>,
+}
+
+impl ChangePoller {
+    /// It counts until the result is dropped.
+    pub(super) fn add_interest(&self, interest: Interest) -> Arc<Interest> {
+        let (interest, mut all) = (Arc::new(interest), self.interests.lock());
+        all.retain(|it| it.strong_count() > 0);
+        all.push(Arc::downgrade(&interest));
+        interest
+    }
+
+    /// That of all watches together.
+    fn interest(&self) -> Interest {
+        let all = self.interests.lock();
+        let filters = all.iter().filter_map(Weak::upgrade).map(|it| (*it).clone());
+        let filters: Vec<KeyFilter> = filters.collect::<Option<_>>()?;
+        Some(Arc::new(move |key| filters.iter().any(|is_urgent| is_urgent(key))))
+    }
+}
 
 /// Keeps the task running.
 pub(crate) struct PollerGuard(JoinHandle<()>);
@@ -114,7 +142,7 @@ impl Drop for PollerGuard {
 impl<T: Tables> Shared<T> {
     /// Starts the task, unless it runs. It ends when all guards are dropped.
     pub(crate) fn poller(self: &Arc<Self>) -> Arc<PollerGuard> {
-        let mut poller = self.poller.0.lock();
+        let mut poller = self.poller.task.lock();
         if let Some(guard) = poller.upgrade() {
             return guard;
         }
@@ -126,20 +154,31 @@ impl<T: Tables> Shared<T> {
 
     /// Reads the counters from the database. Returns whether one was not yet known.
     pub(crate) async fn refresh(&self) -> Result<bool, crate::StoreError> {
+        self.refresh_for(None).await
+    }
+
+    async fn refresh_for(&self, interest: Interest) -> Result<bool, crate::StoreError> {
         let before = self.newest.known();
-        let counters = self.tables.counters().await?;
+        let counters = match interest {
+            Some(is_urgent) => self.tables.urgent_counters(&is_urgent).await?,
+            None => self.tables.counters().await?,
+        };
         Ok(self.newest.read(&before, &counters))
     }
 }
 
 /// Polls the counters: often after a poll has found a change, and otherwise less often.
 pub(crate) async fn poll<T: Tables>(shared: &Arc<Shared<T>>, fastest: Duration, slowest: Duration) {
-    let mut pause = fastest;
+    let (mut pause, mut complete_at) = (fastest, Instant::now());
     let mut timeout = WatchTimeout::new();
     loop {
+        let interest = shared.poller.interest().filter(|_| complete_at.elapsed() < DEFERRAL_MAX);
+        if interest.is_none() {
+            complete_at = Instant::now();
+        }
         // Errors are ignored: the next poll follows.
-        let is_quiet =
-            timeout.run(shared, |shared| async move { shared.refresh().await }).await != Ok(true);
+        let poll = timeout.run(shared, |shared| async move { shared.refresh_for(interest).await });
+        let is_quiet = poll.await != Ok(true);
         pause = if is_quiet { (pause * 3 / 2).min(slowest) } else { fastest };
         tokio::time::sleep(jittered(pause)).await;
     }

@@ -38,7 +38,7 @@ pub(super) fn read(cursor: &Cursor, id: &str, partitions: usize) -> Option<Vec<u
     (of == id && positions.len() == partitions).then_some(positions)
 }
 
-pub(super) fn key_of(bytes: Vec<u8>) -> Result<Key, StoreError> {
+pub(crate) fn key_of(bytes: Vec<u8>) -> Result<Key, StoreError> {
     let key = String::from_utf8(bytes).ok().and_then(|text| Key::new(&text).ok());
     key.ok_or_else(|| {
         StoreError::Refused(

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -19,7 +18,9 @@ use crate::key::{Key, Prefix, Topic};
 use crate::limits::{MESSAGE_BYTES_MAX, PAGE_ROWS_MAX, VALUE_BYTES_MAX, check_size};
 use crate::position::Position;
 use crate::revision::{Expected, Revision};
-use crate::store::{Change, Event, Found, KeyWrite, Listed, Page, Store, Versioned, Written};
+use crate::store::{
+    Change, Event, Found, KeyWrite, Listed, Page, Store, Versioned, WatchDelay, Written,
+};
 
 /// A store made of tables. Clones of `Shared` keep it alive.
 pub(crate) struct SqlStore<T: Tables>(pub(crate) Arc<Shared<T>>);
@@ -221,14 +222,14 @@ impl<T: Tables> Store for SqlStore<T> {
         prefix: Prefix,
         from: Cursor,
     ) -> BoxStream<'static, Result<Change, WatchError>> {
-        self.watch_with_delay(prefix, from, Duration::ZERO)
+        self.watch_with_delay(prefix, from, WatchDelay::default())
     }
 
     fn watch_with_delay(
         &self,
         prefix: Prefix,
         from: Cursor,
-        delay: Duration,
+        delay: WatchDelay,
     ) -> BoxStream<'static, Result<Change, WatchError>> {
         watch::watch(self.0.clone(), prefix, from, delay)
     }

@@ -11,7 +11,7 @@ use super::change_poller::{ChangePoller, KnownCounters};
 use crate::capabilities::Capabilities;
 use crate::error::StoreError;
 use crate::key::{Key, Prefix, Topic};
-use crate::store::Event;
+use crate::store::{Event, KeyFilter};
 
 /// An expected revision that no key has. Such a write of a batch conflicts.
 pub(super) const NO_REVISION: i64 = -1;
@@ -178,6 +178,11 @@ pub(crate) trait Tables: Send + Sync + Sized + 'static {
 
     /// The counters of the partitions, and the counter of messages if they are stored as rows.
     async fn counters(&self) -> Result<Vec<u64>, StoreError>;
+
+    /// Like [`counters`](Tables::counters), but they may leave out the latest changes if none of these is urgent.
+    async fn urgent_counters(&self, _is_urgent: &KeyFilter) -> Result<Vec<u64>, StoreError> {
+        self.counters().await
+    }
 
     /// Reads changes in one statement, so that low marks and rows are consistent.
     async fn changes(&self, range: &ChangeRange<'_>) -> Result<Vec<Changes>, StoreError>;

@@ -10,7 +10,7 @@ use futures::stream::{self, BoxStream};
 use tokio::sync::broadcast::error::TryRecvError;
 use tokio::sync::{broadcast, watch};
 
-use super::change_poller::{NumberedChange, PollerGuard};
+use super::change_poller::{Interest, NumberedChange, PollerGuard};
 use super::partitions;
 use super::tables::{CHANGES_READ_MAX, ChangeRange, Changes, Shared, Tables, number};
 use super::watch_timeout::WatchTimeout;
@@ -19,7 +19,7 @@ use crate::drivers::options::jittered;
 use crate::error::{StoreError, WatchError};
 use crate::key::Prefix;
 use crate::revision::Revision;
-use crate::store::Change;
+use crate::store::{Change, KeyFilter, WatchDelay};
 
 /// Delay before a failed read is repeated.
 const RETRY_DELAY: Duration = Duration::from_millis(250);
@@ -31,6 +31,7 @@ struct ChangeReader<T: Tables> {
     updates: watch::Receiver<Vec<u64>>,
     own_changes: broadcast::Receiver<NumberedChange>,
     _poller: Arc<PollerGuard>,
+    _interest: Arc<Interest>,
     prefix: Prefix,
     positions: Vec<u64>,
     ready: VecDeque<Change>,
@@ -43,7 +44,7 @@ struct ChangeReader<T: Tables> {
 
 enum ReaderState<T: Tables> {
     /// Not started yet.
-    New(Arc<Shared<T>>, Prefix, Cursor, Duration),
+    New(Arc<Shared<T>>, Prefix, Cursor, WatchDelay),
     Going(Box<ChangeReader<T>>),
     Ended,
 }
@@ -52,7 +53,7 @@ pub(super) fn watch<T: Tables>(
     shared: Arc<Shared<T>>,
     prefix: Prefix,
     from: Cursor,
-    delay: Duration,
+    delay: WatchDelay,
 ) -> BoxStream<'static, Result<Change, WatchError>> {
     stream::unfold(ReaderState::New(shared, prefix, from, delay), |state| async {
         let mut reader = match state {
@@ -78,10 +79,11 @@ impl<T: Tables> ChangeReader<T> {
         shared: Arc<Shared<T>>,
         prefix: Prefix,
         from: &Cursor,
-        delay: Duration,
+        delay: WatchDelay,
     ) -> Option<Self> {
         let positions = partitions::read(from, shared.tables.id(), T::PARTITIONS)?;
         let (updates, poller) = (shared.newest.subscribe(), shared.poller());
+        let interest = shared.poller.add_interest(urgent_keys(&prefix, delay.is_urgent));
         let mut timeout = WatchTimeout::new();
         while timeout.run(&shared, |shared| async move { shared.refresh().await }).await.is_err() {
             tokio::time::sleep(jittered(RETRY_DELAY)).await;
@@ -91,10 +93,11 @@ impl<T: Tables> ChangeReader<T> {
             shared,
             updates,
             _poller: poller,
+            _interest: interest,
             prefix,
             positions,
             ready: VecDeque::new(),
-            delay,
+            delay: delay.time,
             is_up_to_date: false,
             timeout,
         })
@@ -204,6 +207,16 @@ impl<T: Tables> ChangeReader<T> {
             });
         }
     }
+}
+
+fn urgent_keys(prefix: &Prefix, is_urgent: Option<KeyFilter>) -> Interest {
+    if prefix.as_str().is_empty() {
+        return is_urgent;
+    }
+    let prefix = prefix.clone();
+    Some(Arc::new(move |key| {
+        key.as_str().starts_with(prefix.as_str()) && is_urgent.as_ref().is_none_or(|it| it(key))
+    }))
 }
 
 enum StopReason {

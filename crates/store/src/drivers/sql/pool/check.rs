@@ -11,17 +11,17 @@ use crate::drivers::silence;
 
 impl<C: Connect> Pool<C> {
     /// Replaces the idle connections that are silent by a new one. No request gets one until it has answered its ping.
-    pub(crate) async fn check(&self)
-    where
-        C::Connection: Connection,
-    {
+    pub(crate) async fn check<S: Connection + 'static>(
+        &self,
+        unwrap: fn(&mut C::Connection) -> &mut S,
+    ) {
         self.extend_if_full();
         let clears = self.idle.clears.load(Ordering::Relaxed);
         let unchecked = std::mem::take(&mut *self.idle.connections.lock());
         let pings = unchecked.into_iter().map(|(_, mut open)| {
             let idle = self.idle.clone();
             async move {
-                if open.connection.ping().await.is_ok() {
+                if unwrap(&mut open.connection).ping().await.is_ok() {
                     idle.add_unless_cleared(open, clears);
                 }
             }
