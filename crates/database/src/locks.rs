@@ -36,6 +36,7 @@ use crate::sessions::{SessionError, Sessions};
 use crate::timers::Timers;
 use crate::watch_progress::WatchProgress;
 use crate::yields::YieldRequests;
+use tenure_runtime::Moment;
 
 /// Locks that a program without a server keeps in memory before it forgets idle ones.
 const ENTRIES_MAX: usize = 10_000;
@@ -52,6 +53,7 @@ pub(crate) struct Locks {
     cached: Timers<LockName>,
     /// The number of the last resync.
     resync: AtomicU32,
+    recent_floors: Mutex<BTreeMap<usize, (u64, Moment)>>,
     planned: Mutex<PlannedStates>,
     pub(crate) yield_requests: YieldRequests,
     pub(crate) watch_progress: Arc<WatchProgress>,
@@ -69,6 +71,7 @@ impl Locks {
             index: Mutex::default(),
             cached: Timers::default(),
             resync: AtomicU32::new(0),
+            recent_floors: Mutex::default(),
             planned: Mutex::default(),
         }
     }

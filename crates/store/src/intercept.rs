@@ -110,6 +110,10 @@ impl<I: Interceptor> Store for Intercepted<I> {
         self.interceptor.execute(request, || self.store.get(key)).await
     }
 
+    fn partition(&self, key: &Key) -> Option<usize> {
+        self.store.partition(key)
+    }
+
     async fn write_if(
         &self,
         key: &Key,

@@ -63,6 +63,13 @@ pub trait Store: Send + Sync + 'static {
     /// Reads a key. Never returns [`StoreError::Unknown`].
     async fn get(&self, key: &Key) -> Result<Found, StoreError>;
 
+    /// The keys of one partition share their floor: that of an [absent](Found::Absent) key is also at least as high as the
+    /// revisions of the others. `None`: the driver has no such partitions.
+    fn partition(&self, key: &Key) -> Option<usize> {
+        let _ = key;
+        None
+    }
+
     /// Writes a value, or deletes the key (`None`), if the condition holds. A conflict changes nothing.
     async fn write_if(
         &self,

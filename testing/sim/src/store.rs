@@ -324,6 +324,10 @@ impl Store for SimStore {
         self.read(move |table, as_of| table.get(&key, as_of)).await
     }
 
+    fn partition(&self, _: &Key) -> Option<usize> {
+        (!self.faults().counts_per_key).then_some(0)
+    }
+
     async fn write_if(
         &self,
         key: &Key,

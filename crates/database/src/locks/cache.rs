@@ -5,6 +5,7 @@ pub(crate) mod entry;
 mod eviction;
 mod idle;
 pub(crate) mod index;
+pub(crate) mod new_locks;
 mod observed_deadlines;
 mod reader;
 pub(crate) mod remembered;

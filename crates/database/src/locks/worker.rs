@@ -58,6 +58,7 @@ struct CommandBatch {
     extend_grace: bool,
     /// See [`session_checks`].
     checks_all_sessions: bool,
+    is_first_attempt: bool,
 }
 
 impl CommandBatch {
@@ -155,6 +156,7 @@ impl Locks {
             fresh_from,
             extend_grace,
             checks_all_sessions,
+            is_first_attempt: true,
         };
         let (result, mut request) = self.try_until_decided(flows, entry, &mut batch).await;
         // A program without a server may exit as soon as it has its reply, unless it waits for the lock.
@@ -190,6 +192,7 @@ impl Locks {
         let result = loop {
             batch.reject_stale(self.context.now());
             let outcome = self.try_batch(flows, entry, batch).await;
+            batch.is_first_attempt = false;
             // The write is settled, or cannot be any more.
             self.planned.lock().remove(&entry.name);
             match outcome.unwrap_or_else(BatchOutcome::Failed) {
@@ -306,7 +309,12 @@ impl Locks {
         entry: &LockEntry,
         batch: &CommandBatch,
     ) -> Result<(RecordSnapshot, bool), SubmitError> {
-        let snapshot = self.snapshot(flows, entry, batch.fresh_from).await?;
+        let acquire = batch.pending.first().filter(|it| matches!(it.command, Command::Acquire(_)));
+        let acquire = acquire.filter(|_| batch.is_first_attempt);
+        let snapshot = match acquire.and_then(|it| self.assume_absent(entry, it.received_at)) {
+            Some(assumed) => assumed,
+            None => self.snapshot(flows, entry, batch.fresh_from).await?,
+        };
         let mut snapshot = self.above_lost_writes(&entry.name, snapshot);
         let (state, is_paused) = (&mut snapshot.content.state, self.context.is_paused());
         let may_lack_grants =

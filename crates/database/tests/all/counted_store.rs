@@ -71,6 +71,10 @@ impl Store for CountedStore {
         self.store.get(key).await
     }
 
+    fn partition(&self, key: &Key) -> Option<usize> {
+        self.store.partition(key)
+    }
+
     async fn write_if(
         &self,
         key: &Key,

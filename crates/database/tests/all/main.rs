@@ -26,6 +26,7 @@ mod locks;
 mod lost_revisions;
 mod multi_lock;
 mod nested_locks;
+mod new_locks;
 mod outages;
 mod overload;
 mod pages;

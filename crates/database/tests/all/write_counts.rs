@@ -82,6 +82,8 @@ async fn record_is_created_with_the_floor_of_its_tokens() {
             "{passed}, {floor}, {:?}",
             grant.token()
         );
+        // Paused clock. A recent floor would be used again.
+        tokio::time::sleep(Duration::from_secs(60)).await;
     }
 }
 

@@ -55,6 +55,19 @@ pub(super) async fn an_absent_key_has_a_floor(fixture: &Fixture) -> Result<(), V
         ensure!(again.order() > floor, "{again:?} is not above the floor {floor}");
         fixture.delete(&key, again).await?;
     }
+    keys_of_a_partition_share_their_floor(fixture).await
+}
+
+async fn keys_of_a_partition_share_their_floor(fixture: &Fixture) -> Result<(), Violation> {
+    let key = fixture.key("k");
+    let Some(partition) = fixture.store.partition(&key) else { return Ok(()) };
+    let created = fixture.create(&key, "x").await?;
+    let others = (0..1_000).map(|number| fixture.key(&number.to_string()));
+    for other in others.filter(|it| fixture.other.partition(it) == Some(partition)).take(3) {
+        let found = fixture.other.get(&other).await?;
+        let is_above = matches!(found, Found::Absent { floor } if floor >= created.order());
+        ensure!(is_above, "{other} is {found:?} after {created:?} of {key}");
+    }
     Ok(())
 }
 

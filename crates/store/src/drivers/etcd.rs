@@ -326,6 +326,10 @@ impl Store for Etcd {
         self.0.read(key).await.map_err(EtcdError::into_read_error)
     }
 
+    fn partition(&self, _: &Key) -> Option<usize> {
+        Some(0)
+    }
+
     async fn write_if(
         &self,
         key: &Key,

@@ -161,6 +161,10 @@ impl Store for Memory {
         Ok(table.rows.get(key).cloned().map_or(absent, Found::Row))
     }
 
+    fn partition(&self, _: &Key) -> Option<usize> {
+        Some(0)
+    }
+
     async fn write_if(
         &self,
         key: &Key,

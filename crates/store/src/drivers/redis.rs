@@ -460,6 +460,10 @@ impl Store for Redis {
         self.0.read(key).await.map_err(CommandError::into_read_error)
     }
 
+    fn partition(&self, key: &Key) -> Option<usize> {
+        Some(HashTag::of(key.as_str()).index())
+    }
+
     async fn write_if(
         &self,
         key: &Key,

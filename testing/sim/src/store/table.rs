@@ -109,7 +109,8 @@ impl Table {
         let general = if self.counts_per_key {
             0
         } else {
-            self.changes.partition_point(|(at, _)| *at <= as_of) as u64
+            let known = self.changes.partition_point(|(at, _)| *at <= as_of);
+            self.changes[..known].last().map_or(0, |(_, change)| change.revision.order())
         };
         let general = general.max(self.failover_floor);
         match past[..known].last() {

@@ -45,7 +45,11 @@ impl Locks {
             });
         for _ in 0..READS_MAX {
             let read_at = self.context.now();
-            let found = self.context.get(flows, &lock_key(name)).await?;
+            let key = lock_key(name);
+            let found = self.context.get(flows, &key).await?;
+            if let Found::Absent { floor } = found {
+                self.note_floor(&key, floor, read_at);
+            }
             let (snapshot, absent) =
                 self.snapshot_of(flows, name, &found, &mut pages, read_at).await?;
             if absent.is_empty() {

@@ -1,10 +1,11 @@
 //! Writes the result of a batch.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tenure_core::{Action, Answer, Change, SubmitError, Time, Unready};
+use tenure_core::{Action, Answer, Change, SessionId, Settled, SubmitError, Time, Unready};
 use tenure_runtime::Moment;
 use tenure_store::Expected;
 
@@ -169,7 +170,7 @@ impl Locks {
 
     /// Counts a write, and has it announced if another coordinator waits for it.
     fn report_write(&self, decision: &BatchResult) {
-        if grants_elsewhere(decision) {
+        if grants_elsewhere(decision, |id| self.sessions.has_fresh_keep_alive(id)) {
             self.context.store.announce_writes();
         }
         self.context.metrics.combined(decision.answers.len());
@@ -262,10 +263,19 @@ fn authorship_in_record(bytes: &[u8], author: Author) -> Authorship {
 }
 
 /// Whether the decision passes the lock to a waiter of another coordinator.
-fn grants_elsewhere(decision: &BatchResult) -> bool {
-    let is_grant =
-        |change: &Change| matches!(change, Change::Lock(lock) if lock.action == Action::Granted);
-    let is_answer = |answer: &&Answer| matches!(answer, Answer::Granted(_));
-    let grants = decision.changes.iter().filter(|change| is_grant(change)).count();
-    grants > decision.settled.len() + decision.answers.iter().filter(is_answer).count()
+fn grants_elsewhere(decision: &BatchResult, is_served_here: impl Fn(SessionId) -> bool) -> bool {
+    let answered = decision.answers.iter().filter_map(|answer| match answer {
+        Answer::Granted(granted) => Some(granted.token()),
+        _ => None,
+    });
+    let settled = decision.settled.iter().filter_map(|(_, settled)| match settled {
+        Settled::Granted(granted) => Some(granted.token()),
+        Settled::Refused(_) => None,
+    });
+    let reported = BTreeSet::from_iter(answered.chain(settled));
+    decision.changes.iter().any(|change| {
+        matches!(change, Change::Lock(lock) if lock.action == Action::Granted
+            && !lock.token.is_some_and(|token| reported.contains(&token))
+            && !lock.session.is_some_and(&is_served_here))
+    })
 }

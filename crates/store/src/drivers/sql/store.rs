@@ -114,6 +114,10 @@ impl<T: Tables> Store for SqlStore<T> {
         Ok(self.read(std::slice::from_ref(key)).await?.remove(0))
     }
 
+    fn partition(&self, key: &Key) -> Option<usize> {
+        Some(partition(key, T::PARTITIONS))
+    }
+
     async fn write_if(
         &self,
         key: &Key,

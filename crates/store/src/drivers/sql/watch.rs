@@ -111,7 +111,10 @@ impl<T: Tables> ChangeReader<T> {
             if self.is_up_to_date {
                 // The sender exists as long as `shared`.
                 let _ = self.updates.changed().await;
-                if !self.delay.is_zero() {
+                if self.delay.is_zero() {
+                    // The writers note their results first, so that the reader need not decode them.
+                    tokio::task::yield_now().await;
+                } else {
                     tokio::time::sleep(self.delay).await;
                 }
             }
