@@ -23,6 +23,7 @@ use crate::rows::Rows;
 use crate::sessions::Sessions;
 use crate::timers::{TimerSubject, Timers};
 use crate::watcher::Watcher;
+use crate::yields::YieldRequests;
 use api_keys::KnownKeys;
 use recovery::Recovery;
 
@@ -38,11 +39,11 @@ const TIMERS_AT_ONCE_MAX: usize = 64;
 ///
 /// 1. In `Locks`: `planned`, `entries`, the state or the machine of one lock, `index`.
 /// 2. In `Sessions`: the `keep_alive_mutex` of one session, `entries`, the state of one session, `live`.
-/// 3. In `Rows`: the mutex of one key, then either `index` or `cache`.
+/// 3. In `Rows`: the two mutexes of one key, then either `index` or `cache`.
 /// 4. `Timers`, `Feed`, `Flows`, `Pause`, `Recovery`.
 ///
 /// A mutex of `Locks` is never held together with one of `Rows`, and is taken before any of `Sessions`.
-/// `keep_alive_mutex` and the mutex of a key are held during a write to the database and are asynchronous. All others
+/// `keep_alive_mutex` and the mutexes of a key are held during a write to the database and are asynchronous. All others
 /// are released before the next `await`.
 pub(crate) struct Coordinator {
     pub(crate) context: Arc<Context>,
@@ -63,9 +64,16 @@ impl Coordinator {
         let timers = Arc::new(Timers::default());
         let feed = Arc::new(Feed::new(settings.changes_kept, &context.store));
         let sessions = Arc::new(Sessions::new(context.clone(), timers.clone()));
-        let rows = Rows::new(context.clone(), timers.clone(), sessions.clone(), feed.clone());
+        let yields = Arc::new(YieldRequests::new(context.clone()));
+        let rows = Rows::new(
+            context.clone(),
+            timers.clone(),
+            sessions.clone(),
+            feed.clone(),
+            yields.clone(),
+        );
         let rows = Arc::new(rows);
-        let locks = Arc::new(Locks::new(context.clone(), timers.clone(), sessions.clone()));
+        let locks = Arc::new(Locks::new(context.clone(), timers.clone(), sessions.clone(), yields));
         let watcher = Arc::new(Watcher::new(
             context.clone(),
             sessions.clone(),

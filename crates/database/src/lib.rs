@@ -35,7 +35,7 @@
 //!
 //! Each call of the database belongs to a *flow*: a class of work, an activity and an API key. It is an argument of the call. The `dispatcher` decides by flows
 //! which call runs next, and a worker fills its batch from all flows. Background work waits for its `maintenance_timers`.
-//! Between coordinators, the last writer of a busy lock `yields` to one that keeps conflicting.
+//! Between coordinators, the last writer of a busy record `yields` to one that keeps conflicting.
 //!
 //! # Changes
 //!

@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use tenure_core::{
     Command, LockName, RecordState, Refusal, SessionId, SubmitError, Target, TicketId, Unready,
 };
+use tenure_runtime::Moment;
 use tokio::sync::oneshot;
 
 use crate::answers::refused;
@@ -36,7 +37,6 @@ use crate::sessions::{SessionError, Sessions};
 use crate::timers::Timers;
 use crate::watch_progress::WatchProgress;
 use crate::yields::YieldRequests;
-use tenure_runtime::Moment;
 
 /// Locks that a program without a server keeps in memory before it forgets idle ones.
 const ENTRIES_MAX: usize = 10_000;
@@ -53,17 +53,23 @@ pub(crate) struct Locks {
     cached: Timers<LockName>,
     /// The number of the last resync.
     resync: AtomicU32,
+    /// For each partition of the database: a floor, and when its read began.
     recent_floors: Mutex<BTreeMap<usize, (u64, Moment)>>,
     planned: Mutex<PlannedStates>,
-    pub(crate) yield_requests: YieldRequests,
+    pub(crate) yield_requests: Arc<YieldRequests>,
     pub(crate) watch_progress: Arc<WatchProgress>,
 }
 
 impl Locks {
-    pub(crate) fn new(context: Arc<Context>, timers: Arc<Timers>, sessions: Arc<Sessions>) -> Self {
+    pub(crate) fn new(
+        context: Arc<Context>,
+        timers: Arc<Timers>,
+        sessions: Arc<Sessions>,
+        yield_requests: Arc<YieldRequests>,
+    ) -> Self {
         Locks {
             watch_progress: Arc::new(WatchProgress::new(context.clone())),
-            yield_requests: YieldRequests::new(context.clone()),
+            yield_requests,
             context,
             timers,
             sessions,

@@ -18,6 +18,7 @@ use tenure_core::{
     Answer, Change, Condition, PreviousRow, Put, Refusal, Revision, Row, RowDecision, RowWritten,
     SessionId, SubmitError, Unready, WriteRow,
 };
+use tenure_runtime::Moment;
 use tenure_store::{Expected, Found, Key};
 use tokio::sync::OwnedMutexGuard;
 
@@ -34,6 +35,7 @@ use crate::rows::record::{RowContent, RowRecord, change_of, row_key};
 use crate::rows::snapshot::RowSnapshot;
 use crate::sessions::{SessionError, SessionStatus, Sessions};
 use crate::timers::Timers;
+use crate::yields::{Attempts, YieldRequests};
 
 /// The first delay after another writer changed the row. Random up to twice that, so that writers do not act in step.
 const CONFLICT_RETRY_DELAY: Duration = Duration::from_millis(1);
@@ -46,7 +48,11 @@ pub(crate) struct Rows {
     feed: Arc<Feed>,
     pub(crate) index: RowIndex,
     cache: RowCache,
+    /// Held from the read to the write of a command that accepts any revision. Otherwise each write of a busy row would make all
+    /// others conflict and start again.
+    overwrites: KeyMutexes,
     key_mutexes: KeyMutexes,
+    yield_requests: Arc<YieldRequests>,
 }
 
 impl Rows {
@@ -55,6 +61,7 @@ impl Rows {
         timers: Arc<Timers>,
         sessions: Arc<Sessions>,
         feed: Arc<Feed>,
+        yield_requests: Arc<YieldRequests>,
     ) -> Self {
         Rows {
             index: RowIndex::new(context.scope),
@@ -63,7 +70,9 @@ impl Rows {
             sessions,
             feed,
             cache: RowCache::default(),
+            overwrites: KeyMutexes::default(),
             key_mutexes: KeyMutexes::default(),
+            yield_requests,
         }
     }
 
@@ -91,17 +100,47 @@ impl Rows {
             }
         }
         let (started_at, key) = (self.context.now(), row_key(&write.name));
-        let mut seen = match self.cached_row(write, &key) {
+        let _guard = match write.condition {
+            Condition::Present => Some(self.take_mutex(&self.overwrites, &key).await?),
+            Condition::Absent | Condition::At(_) => None,
+        };
+        let mut attempts = self.begin_attempts(&key).await;
+        let answer = self.try_until_answered(flows, write, &key, started_at, &mut attempts).await;
+        attempts.end(flows).await;
+        answer
+    }
+
+    async fn begin_attempts(&self, key: &Key) -> Attempts<'_> {
+        if self.yield_requests.has_any() {
+            Box::pin(self.yield_requests.yield_record(key, None)).await;
+        }
+        self.yield_requests.attempts(key.clone())
+    }
+
+    async fn pause_after_conflict(&self, flows: &Flows, attempts: &mut Attempts<'_>) {
+        attempts.note_conflict(flows, false).await;
+        self.context.sleep(self.context.jitter(CONFLICT_RETRY_DELAY)).await;
+    }
+
+    async fn try_until_answered(
+        &self,
+        flows: &Flows,
+        write: &WriteRow,
+        key: &Key,
+        started_at: Moment,
+        attempts: &mut Attempts<'_>,
+    ) -> Result<Answer, SubmitError> {
+        let mut seen = match self.cached_row(write, key) {
             Some(seen) => seen,
-            None => self.read_row(flows, &key).await?,
+            None => self.read_row(flows, key).await?,
         };
         while self.context.now().since(started_at) < REQUEST_TIMEOUT {
-            seen = match self.try_write(flows, write, &key, &seen).await? {
+            seen = match self.try_write(flows, write, key, &seen).await? {
                 WriteAttempt::Answered(answer) => return Ok(answer),
                 WriteAttempt::Confirmed(seen) => seen,
                 WriteAttempt::Retry => {
-                    self.context.sleep(self.context.jitter(CONFLICT_RETRY_DELAY)).await;
-                    self.read_row(flows, &key).await?
+                    self.pause_after_conflict(flows, attempts).await;
+                    self.read_row(flows, key).await?
                 }
             };
         }
@@ -284,16 +323,23 @@ impl Rows {
         outcome
     }
 
-    /// Locks a key for one write of this coordinator. A caller that waits too long has changed nothing.
+    /// Locks a key for one write of this coordinator.
     async fn lock_key(&self, key: &Key) -> Result<Option<OwnedMutexGuard<()>>, SubmitError> {
         if self.context.has(InjectedBug::WritesOutOfTurn) {
             return Ok(None);
         }
-        tokio::select! {
-            biased;
-            guard = self.key_mutexes.take(key) => Ok(Some(guard)),
-            () = self.context.sleep(REQUEST_TIMEOUT) => Err(SubmitError::Unavailable(Unready::Overloaded)),
-        }
+        self.take_mutex(&self.key_mutexes, key).await.map(Some)
+    }
+
+    /// A caller that waits too long has changed nothing.
+    async fn take_mutex(
+        &self,
+        mutexes: &KeyMutexes,
+        key: &Key,
+    ) -> Result<OwnedMutexGuard<()>, SubmitError> {
+        let deadline = self.context.now() + REQUEST_TIMEOUT;
+        let guard = self.context.runtime.until(deadline, mutexes.take(key)).await;
+        guard.ok_or(SubmitError::Unavailable(Unready::Overloaded))
     }
 
     /// The session that a row is bound to, if that has ended.

@@ -1,11 +1,11 @@
-//! Lets a coordinator write a lock that another one writes without a pause.
+//! Lets a coordinator write a record that another one writes without a pause.
 //!
 //! The last writer of a record knows its revision, while any other coordinator must read it first. So the last writer wins
 //! each race, and could keep a waiter out of the queue, or a holder from renewing. A coordinator that keeps losing therefore
-//! creates a *yield request*, a record whose key names the lock, and deletes it when its batch has ended. The others learn of
-//! both writes from their watch, and begin no batch of that lock in between.
+//! creates a *yield request*, whose key names the record, and deletes it after its last attempt. The others learn of both
+//! writes from their watch, and begin no change of that record in between.
 //!
-//! A worker yields only between its batches, and asks only within one, so two workers never wait for each other. No result
+//! A writer yields only before its first attempt, and asks only after it, so two writers never wait for each other. No result
 //! depends on a request: one that is lost or late only causes a delay.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use sha2::{Digest, Sha256};
-use tenure_core::{LockName, RecordState, RecordTicket};
 use tenure_runtime::Moment;
 use tenure_store::{Expected, Found, Key, Revision, Written};
 use tokio::sync::watch;
@@ -27,9 +26,9 @@ use crate::record::encode;
 /// Prefix of the keys of yield requests.
 pub(crate) const YIELDS: &str = "yields/";
 
-/// How long a worker yields to a coordinator that is slow or has crashed. It is enough for a few slow commits.
+/// How long a writer yields to a coordinator that is slow or has crashed. It is enough for a few slow commits.
 const YIELD_MAX: Duration = Duration::from_secs(2);
-/// A worker yields for at most this part of the TTL of any grant, because a renewal may be waiting.
+/// A writer yields for at most this part of the TTL of any grant, because a renewal may be waiting.
 const YIELDS_PER_TTL: u32 = 4;
 
 pub(crate) struct YieldRequests {
@@ -38,10 +37,33 @@ pub(crate) struct YieldRequests {
     of_others: watch::Sender<BTreeMap<Key, Moment>>,
 }
 
-/// Whether a batch asks the others to yield after so many conflicts. It asks again each time that their number has doubled.
-/// One conflict is common among equal rivals, but over a slow database a renewal has no time for a second.
-pub(crate) fn asks_to_yield(conflicts: u32, has_renewal: bool) -> bool {
-    conflicts.is_power_of_two() && (conflicts > 1 || has_renewal)
+/// The attempts to make one change of a record.
+pub(crate) struct Attempts<'a> {
+    requests: &'a YieldRequests,
+    record: Key,
+    conflicts: u32,
+    /// The revision of its open request.
+    request: Option<Revision>,
+}
+
+impl Attempts<'_> {
+    /// Asks the others to yield after two conflicts, and again each time that their number has doubled. One conflict is common
+    /// among equal rivals, but over a slow database a renewal has no time for a second.
+    pub(crate) async fn note_conflict(&mut self, flows: &Flows, has_renewal: bool) {
+        self.conflicts += 1;
+        if self.conflicts.is_power_of_two() && (self.conflicts > 1 || has_renewal) {
+            let asked = self.requests.ask(flows, &self.record, self.request);
+            self.request = Box::pin(asked).await.or(self.request);
+        }
+    }
+
+    /// Withdraws the request. After a failure, the others stop yielding by themselves.
+    pub(crate) async fn end(&mut self, flows: &Flows) {
+        let Some(request) = self.request.take() else { return };
+        let (context, key) = (&self.requests.context, self.requests.own_key(&self.record));
+        drop(Box::pin(context.write_once(flows, &key, None, Expected::Revision(request))).await);
+        context.store.announce_writes();
+    }
 }
 
 impl YieldRequests {
@@ -49,14 +71,18 @@ impl YieldRequests {
         YieldRequests { context, of_others: watch::Sender::default() }
     }
 
+    pub(crate) fn attempts(&self, record: Key) -> Attempts<'_> {
+        Attempts { requests: self, record, conflicts: 0, request: None }
+    }
+
     /// Writes a request, in place of an earlier one. Returns its revision; `None`: the write has failed.
-    pub(crate) async fn ask(
+    async fn ask(
         &self,
         flows: &Flows,
-        name: &LockName,
+        record: &Key,
         earlier: Option<Revision>,
     ) -> Option<Revision> {
-        let key = self.own_key(name);
+        let key = self.own_key(record);
         let expected = earlier.map_or(Expected::Absent, Expected::Revision);
         let written = self.context.write_once(flows, &key, Some(encode(&())), expected).await;
         self.context.store.announce_writes();
@@ -70,21 +96,14 @@ impl YieldRequests {
         }
     }
 
-    /// After a failure, the others stop yielding by themselves.
-    pub(crate) async fn withdraw(&self, flows: &Flows, name: &LockName, request: Revision) {
-        let (key, expected) = (self.own_key(name), Expected::Revision(request));
-        drop(self.context.write_once(flows, &key, None, expected).await);
-        self.context.store.announce_writes();
-    }
-
-    /// Whether another coordinator may have an open request for any lock.
+    /// Whether another coordinator may have an open request for any record.
     pub(crate) fn has_any(&self) -> bool {
         !self.of_others.borrow().is_empty()
     }
 
-    /// Waits until the requests that are open now for a lock in this state have been withdrawn.
-    pub(crate) async fn yield_lock(&self, name: &LockName, state: &RecordState) {
-        let (requests, prefix, now) = (&self.of_others, prefix_of(name), self.context.now());
+    /// Waits until the requests that are open now for a record have been withdrawn. `ttl` is the shortest among its grants.
+    pub(crate) async fn yield_record(&self, record: &Key, ttl: Option<Duration>) {
+        let (requests, prefix, now) = (&self.of_others, prefix_of(record), self.context.now());
         let mut open = Vec::new();
         requests.send_if_modified(|all| {
             all.retain(|_, observed_at| now.since(*observed_at) < YIELD_MAX);
@@ -94,8 +113,7 @@ impl YieldRequests {
         if open.is_empty() {
             return;
         }
-        let ttls = state.tickets().iter().filter_map(RecordTicket::ttl);
-        let time_max = ttls.map(|ttl| ttl / YIELDS_PER_TTL).fold(YIELD_MAX, Duration::min);
+        let time_max = ttl.map_or(YIELD_MAX, |ttl| YIELD_MAX.min(ttl / YIELDS_PER_TTL));
         let mut changes = requests.subscribe();
         let withdrawn = async {
             drop(changes.wait_for(|all| open.iter().all(|key| !all.contains_key(key))).await);
@@ -123,8 +141,8 @@ impl YieldRequests {
     }
 
     /// A coordinator uses the same key again, because some databases keep something of each deleted one.
-    fn own_key(&self, name: &LockName) -> Key {
-        Key::new(&(prefix_of(name) + &self.own_suffix())).expect("letters and digits are a key")
+    fn own_key(&self, record: &Key) -> Key {
+        Key::new(&(prefix_of(record) + &self.own_suffix())).expect("letters and digits are a key")
     }
 
     fn own_suffix(&self) -> String {
@@ -132,8 +150,8 @@ impl YieldRequests {
     }
 }
 
-/// With the name itself, the key could be too long.
-fn prefix_of(name: &LockName) -> String {
-    let hash = Sha256::digest(name.as_str());
+/// With the record's own key in it, that of the request could be too long.
+fn prefix_of(record: &Key) -> String {
+    let hash = Sha256::digest(record.as_str());
     format!("{YIELDS}{:016x}", u64::from_be_bytes(std::array::from_fn(|index| hash[index])))
 }

@@ -24,7 +24,6 @@ use tenure_core::{
     cycle_in_records, limits,
 };
 use tenure_runtime::Moment;
-use tenure_store::Revision;
 
 use crate::context::REQUEST_TIMEOUT;
 use crate::dispatcher::Flows;
@@ -38,7 +37,7 @@ use crate::locks::worker::decide::{BatchInput, BatchResult, acquire_of, decide};
 use crate::options::Scope;
 use crate::sessions::SessionError;
 use crate::sessions::entry::SessionValidity;
-use crate::yields::asks_to_yield;
+use crate::yields::Attempts;
 use session_checks::lacks_sessions;
 
 /// The first delay after a conflict.
@@ -123,7 +122,8 @@ impl Locks {
         loop {
             if self.yield_requests.has_any() && entry.state.lock().dirty {
                 let state = entry.state.lock().summary.state.clone();
-                Box::pin(self.yield_requests.yield_lock(&entry.name, &state)).await;
+                let ttl = state.tickets().iter().filter_map(RecordTicket::ttl).min();
+                Box::pin(self.yield_requests.yield_record(&lock_key(&entry.name), ttl)).await;
             }
             let Some((flows, items)) = entry.take_work(&self.context) else { break };
             if self.context.health.is_stopping() {
@@ -158,11 +158,12 @@ impl Locks {
             checks_all_sessions,
             is_first_attempt: true,
         };
-        let (result, mut request) = self.try_until_decided(flows, entry, &mut batch).await;
+        let mut attempts = self.yield_requests.attempts(lock_key(&entry.name));
+        let result = self.try_until_decided(flows, entry, &mut batch, &mut attempts).await;
         // A program without a server may exit as soon as it has its reply, unless it waits for the lock.
         let waits = result.as_ref().is_ok_and(|(decision, _)| has_queued(decision));
-        if let Some(request) = request.take_if(|_| self.context.scope == Scope::Own && !waits) {
-            Box::pin(self.yield_requests.withdraw(flows, &entry.name, request)).await;
+        if self.context.scope == Scope::Own && !waits {
+            attempts.end(flows).await;
         }
         match result {
             Ok((decision, at)) => {
@@ -175,21 +176,19 @@ impl Locks {
                 self.schedule_retry(entry, items.disconnects);
             }
         }
-        if let Some(request) = request {
-            Box::pin(self.yield_requests.withdraw(flows, &entry.name, request)).await;
-        }
+        attempts.end(flows).await;
     }
 
-    /// Repeats a batch after conflicts. Also returns the revision of its [yield request](crate::yields), if it has made one.
+    /// Repeats a batch after conflicts.
     async fn try_until_decided(
         self: &Arc<Self>,
         flows: &Flows,
         entry: &Arc<LockEntry>,
         batch: &mut CommandBatch,
-    ) -> (Result<(Box<BatchResult>, Moment), SubmitError>, Option<Revision>) {
-        let started_at = self.context.now();
-        let (mut backoff, mut conflicts, mut request) = (BACKOFF_MIN, 0, None);
-        let result = loop {
+        attempts: &mut Attempts<'_>,
+    ) -> Result<(Box<BatchResult>, Moment), SubmitError> {
+        let (started_at, mut backoff) = (self.context.now(), BACKOFF_MIN);
+        loop {
             batch.reject_stale(self.context.now());
             let outcome = self.try_batch(flows, entry, batch).await;
             batch.is_first_attempt = false;
@@ -203,17 +202,12 @@ impl Locks {
                     break Err(SubmitError::Unavailable(Unready::Overloaded));
                 }
                 BatchOutcome::Again => {
-                    conflicts += 1;
-                    if asks_to_yield(conflicts, batch.has_renewal()) {
-                        let asked = self.yield_requests.ask(flows, &entry.name, request);
-                        request = Box::pin(asked).await;
-                    }
+                    attempts.note_conflict(flows, batch.has_renewal()).await;
                     self.context.sleep(self.context.jitter(backoff)).await;
                     backoff = (backoff * 2).min(BACKOFF_MAX);
                 }
             }
-        };
-        (result, request)
+        }
     }
 
     /// Confirms the sessions of the commands by a recent keep-alive of this coordinator. Replies to commands whose

@@ -1,6 +1,7 @@
 //! Tables: creation, deletion and unique ids.
 
 use tenure_core::{Answer, Refusal, SubmitError, TableName, TakeIds, Unready, limits};
+use tenure_runtime::Moment;
 use tenure_store::{Expected, Found, Key, Prefix};
 
 use crate::answers::refused;
@@ -8,8 +9,9 @@ use crate::conditional_write::{ConditionalWrite, WriteOutcome};
 use crate::context::{REQUEST_TIMEOUT, read_error, unreadable_record};
 use crate::dispatcher::Flows;
 use crate::injected_bug::InjectedBug;
+use crate::rows::Rows;
 use crate::rows::record::{TableRecord, row_of, table_key};
-use crate::rows::{CONFLICT_RETRY_DELAY, Rows};
+use crate::yields::Attempts;
 
 impl Rows {
     pub(crate) async fn make_table(
@@ -112,15 +114,29 @@ impl Rows {
     ) -> Result<Result<T, Refusal>, SubmitError> {
         let (started_at, key) = (self.context.now(), table_key(table));
         let _guard = self.lock_key(&key).await?;
+        let mut attempts = self.begin_attempts(&key).await;
+        let changed = self.try_until_changed(flows, &key, change, started_at, &mut attempts).await;
+        attempts.end(flows).await;
+        changed
+    }
+
+    async fn try_until_changed<T>(
+        &self,
+        flows: &Flows,
+        key: &Key,
+        change: impl Fn(&mut TableRecord) -> Result<T, Refusal>,
+        started_at: Moment,
+        attempts: &mut Attempts<'_>,
+    ) -> Result<Result<T, Refusal>, SubmitError> {
         while self.context.now().since(started_at) < REQUEST_TIMEOUT {
-            let (mut record, expected, floor) = self.read_table(flows, &key).await?;
+            let (mut record, expected, floor) = self.read_table(flows, key).await?;
             let before = record.clone();
             let done = match change(&mut record) {
                 Ok(done) => done,
                 Err(refusal) => return Ok(Err(refusal)),
             };
             if record == before && !self.context.reads_may_be_stale {
-                match self.context.confirm(flows, &key, expected).await {
+                match self.context.confirm(flows, key, expected).await {
                     Ok(true) => return Ok(Ok(done)),
                     Ok(false) => continue,
                     Err(_) => return Err(SubmitError::Unknown),
@@ -128,9 +144,9 @@ impl Rows {
             }
             let author = self.context.author();
             record.authors = record.authors.with(author);
-            let write = ConditionalWrite::new(&key, Some(record.encode()), expected, floor);
+            let write = ConditionalWrite::new(key, Some(record.encode()), expected, floor);
             if self.context.has(InjectedBug::GivesIdsUnwritten) {
-                drop(self.context.write_once(flows, &key, write.value, expected).await);
+                drop(self.context.write_once(flows, key, write.value, expected).await);
                 return Ok(Ok(done));
             }
             match self
@@ -139,9 +155,7 @@ impl Rows {
                 .await
             {
                 WriteOutcome::Written(_) | WriteOutcome::Overwritten => return Ok(Ok(done)),
-                WriteOutcome::Conflict => {
-                    self.context.sleep(self.context.jitter(CONFLICT_RETRY_DELAY)).await
-                }
+                WriteOutcome::Conflict => self.pause_after_conflict(flows, attempts).await,
                 WriteOutcome::Failed(error) => return Err(error),
                 WriteOutcome::Unknown => return Err(SubmitError::Unknown),
             }

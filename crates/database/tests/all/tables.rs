@@ -1,5 +1,6 @@
 //! Tables, used by several coordinators.
 
+mod busy_rows;
 mod store_faults;
 
 use tenure_core::{
