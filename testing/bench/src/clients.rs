@@ -15,7 +15,6 @@ use std::{fs, io};
 use clap::{Parser, ValueEnum};
 use tenure_bench::BenchError;
 
-use crate::cycles::manual::ZONES;
 use crate::cycles::options::parse_delay;
 use crate::delays::disk::with_sync_delay;
 use crate::page::{self, Section};
@@ -26,7 +25,6 @@ use setup::{Endpoint, Setup};
 use table::Comparison;
 
 const COMMAND: &str = "cargo xtask bench --clients";
-const POSTGRES_COMMAND: &str = "cargo xtask bench --clients --setups postgres";
 const TURN_SECONDS: f64 = 1.5;
 
 /// Compares the client libraries with those of Redis and etcd, and with a plain lock table. A LIST has commas between its values.
@@ -42,7 +40,7 @@ pub struct ClientOptions {
     /// What their workers do [default: all]
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     loads: Option<Vec<Load>>,
-    /// Time added to each sync [default: 1ms]
+    /// Time added to each sync [default: 1ms, and also none for postgres and default-redis]
     #[arg(long, value_name = "TIME", value_parser = parse_delay, conflicts_with = "write")]
     sync_delay: Option<Duration>,
     /// Time added to a round trip to PostgreSQL
@@ -78,13 +76,14 @@ pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
     }
     let peers = [setting::ETCD, setting::POSTGRES, setting::REDIS];
     let setting = setting::describe(COMMAND, server, &peers, options.rounds());
-    let postgres_setting =
-        setting::describe(POSTGRES_COMMAND, server, &[setting::POSTGRES], options.rounds());
     let mut all = Vec::new();
     for &setup in setups {
-        for &language in options.languages.as_deref().unwrap_or(setup.languages()) {
-            let compare = async || options.compare(server, setup, language).await;
-            all.extend(with_sync_delay(options.sync_delay.unwrap_or(ZONES.sync), compare)?);
+        let delays = options.sync_delay.as_ref().map_or(setup.sync_delays(), std::slice::from_ref);
+        for &delay in delays {
+            for &language in options.languages.as_deref().unwrap_or(setup.languages()) {
+                let compare = async || options.compare(server, setup, delay, language).await;
+                all.extend(with_sync_delay(delay, compare)?);
+            }
         }
     }
     println!("{}\n\n{setting}", table::all(&all));
@@ -97,9 +96,16 @@ pub fn run(server: &Path, options: &ClientOptions) -> Result<(), BenchError> {
         let text = table::headline(&all, Setup::OneNode);
         page::fill(&Section { place: page::HEADLINE, text })?;
     }
-    if setups.contains(&Setup::Postgres) {
-        let text = format!("{}\n\n{postgres_setting}", table::headline(&all, Setup::Postgres));
-        page::fill(&Section { place: page::POSTGRES_HEADLINE, text })?;
+    for (setup, name, peer, place) in [
+        (Setup::Postgres, "postgres", setting::POSTGRES, page::POSTGRES_HEADLINE),
+        (Setup::DefaultRedis, "default-redis", setting::REDIS, page::DEFAULT_REDIS),
+    ] {
+        if setups.contains(&setup) {
+            let command = format!("{COMMAND} --setups {name}");
+            let setting = setting::describe(&command, server, &[peer], options.rounds());
+            let text = format!("{}\n\n{setting}", table::headline(&all, setup));
+            page::fill(&Section { place, text })?;
+        }
     }
     let read = |path| fs::read_to_string(path).map_err(BenchError::io(path));
     let pages = read(page::README)? + &read(page::PERFORMANCE)?;
@@ -116,6 +122,7 @@ impl ClientOptions {
         &self,
         server: &Path,
         setup: Setup,
+        sync_delay: Duration,
         language: Language,
     ) -> Result<Vec<Comparison>, BenchError> {
         let servers =
@@ -135,7 +142,14 @@ impl ClientOptions {
             let figures = self.take_turns(&mut programs, load)?;
             let peers =
                 programs.iter().map(Program::library).zip(figures.clone()).skip(1).collect();
-            comparisons.push(Comparison { setup, language, load, own: figures[0], peers });
+            comparisons.push(Comparison {
+                setup,
+                sync_delay,
+                language,
+                load,
+                own: figures[0],
+                peers,
+            });
         }
         Ok(comparisons)
     }

@@ -28,6 +28,7 @@ type Place = (&'static str, &'static str);
 
 pub(crate) const HEADLINE: Place = (README, "figures");
 pub(crate) const POSTGRES_HEADLINE: Place = (PERFORMANCE, "postgres-figures");
+pub(crate) const DEFAULT_REDIS: Place = (PERFORMANCE, "default-redis");
 pub(crate) const CLIENTS: Place = (PERFORMANCE, "clients");
 const SETTING: Place = (PERFORMANCE, "setting");
 const ONE_NODE: Place = (PERFORMANCE, "one-node");
@@ -151,6 +152,7 @@ mod tests {
         for (path, name) in [
             HEADLINE,
             POSTGRES_HEADLINE,
+            DEFAULT_REDIS,
             CLIENTS,
             SETTING,
             ONE_NODE,

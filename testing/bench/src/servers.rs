@@ -126,7 +126,16 @@ pub(crate) async fn start_etcd(
 
 /// Starts a Redis that syncs every write.
 pub(crate) fn start_redis() -> Result<(redis::Redis, Redis), BenchError> {
-    let redis = redis::Redis::start(&[]).map_err(failed)?;
+    start_redis_with(&[])
+}
+
+/// Starts a Redis with the persistence that it has by default: only snapshots.
+pub(crate) fn start_default_redis() -> Result<(redis::Redis, Redis), BenchError> {
+    start_redis_with(&[("appendonly", "no"), ("save", "3600 1 300 100 60 10000")])
+}
+
+fn start_redis_with(settings: &[(&str, &str)]) -> Result<(redis::Redis, Redis), BenchError> {
+    let redis = redis::Redis::start(settings).map_err(failed)?;
     let process = Process(redis.server.process_id().expect("it was started"));
     let address = loopback(redis.port);
     Ok((redis, Redis { address, password: None, process }))

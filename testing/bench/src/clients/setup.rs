@@ -19,7 +19,10 @@ use crate::cycles::manual::ZONES;
 use crate::databases::failed;
 use crate::delays::network::Network;
 use crate::peers::etcd::find_leader;
-use crate::servers::{start_cluster, start_etcd, start_redis, start_with_defaults};
+use crate::peers::redis::Redis;
+use crate::servers::{
+    start_cluster, start_default_redis, start_etcd, start_redis, start_with_defaults,
+};
 
 pub(super) const ETCD: &str = "etcd";
 pub(super) const REDIS: &str = "Redis";
@@ -32,6 +35,8 @@ pub(super) enum Setup {
     OneNode,
     ThreeNodes,
     Postgres,
+    /// One node, beside a Redis that syncs nothing
+    DefaultRedis,
     Mariadb,
 }
 
@@ -52,14 +57,24 @@ pub(super) struct Servers {
 
 impl Setup {
     /// Those whose figures the manual has.
-    pub(super) const USUAL: [Setup; 3] = [Setup::OneNode, Setup::ThreeNodes, Setup::Postgres];
+    pub(super) const USUAL: [Setup; 4] =
+        [Setup::OneNode, Setup::ThreeNodes, Setup::Postgres, Setup::DefaultRedis];
 
     pub(super) fn name(self) -> &'static str {
         match self {
             Setup::OneNode => "One node",
             Setup::ThreeNodes => "Three nodes",
             Setup::Postgres => "Over PostgreSQL",
+            Setup::DefaultRedis => "Default Redis",
             Setup::Mariadb => "Over MariaDB",
+        }
+    }
+
+    /// The times that are added to each sync, one for each measurement.
+    pub(super) fn sync_delays(self) -> &'static [Duration] {
+        match self {
+            Setup::Postgres | Setup::DefaultRedis => &[Duration::ZERO, ZONES.sync],
+            Setup::OneNode | Setup::ThreeNodes | Setup::Mariadb => &[ZONES.sync],
         }
     }
 
@@ -81,7 +96,7 @@ impl Setup {
         let mut servers = self.start_tenure(program, postgres.as_ref()).await?;
         match (self, language, &postgres) {
             (Setup::OneNode, Language::Go, _) => {
-                servers.add_redis()?;
+                servers.add_redis(start_redis()?);
                 servers.add_etcd(1).await?;
             }
             (Setup::ThreeNodes, Language::Go, _) => servers.add_etcd(MEMBERS).await?,
@@ -89,7 +104,8 @@ impl Setup {
                 let url = postgres.create_database()?;
                 servers.peers.push(Endpoint { library: TABLE, url, server: None });
             }
-            _ => servers.add_redis()?,
+            (Setup::DefaultRedis, ..) => servers.add_redis(start_default_redis()?),
+            _ => servers.add_redis(start_redis()?),
         }
         if let Some(program) = other_build {
             let other = self.start_tenure(program, postgres.as_ref()).await?;
@@ -132,12 +148,10 @@ impl Servers {
         Ok(Servers::new(url, None, (nodes, network)))
     }
 
-    fn add_redis(&mut self) -> Result<(), BenchError> {
-        let (server, redis) = start_redis()?;
+    fn add_redis(&mut self, (server, redis): (impl Any, Redis)) {
         let url = format!("redis://{}", redis.address);
         self.peers.push(Endpoint { library: REDIS, url, server: None });
         self.running.push(Box::new(server));
-        Ok(())
     }
 
     async fn add_etcd(&mut self, count: usize) -> Result<(), BenchError> {

@@ -1,5 +1,7 @@
 //! The tables and the chart of the comparison of libraries.
 
+use std::time::Duration;
+
 use clap::ValueEnum;
 
 use super::load::{Figures, Load};
@@ -16,10 +18,12 @@ type Column = (&'static str, &'static str);
 
 const BUILT_IN_PEERS: &[Column] = &[(ETCD, "etcd's `Mutex`"), (REDIS, "redsync on Redis")];
 const POSTGRES_PEERS: &[Column] = &[(TABLE, "plain lock table")];
+const DEFAULT_REDIS_PEERS: &[Column] = &[(REDIS, "redsync on a Redis without syncs")];
 
 /// The medians of the libraries that took turns under one load.
 pub(super) struct Comparison {
     pub(super) setup: Setup,
+    pub(super) sync_delay: Duration,
     pub(super) language: Language,
     pub(super) load: Load,
     pub(super) own: Figures,
@@ -32,11 +36,11 @@ pub(super) fn all(comparisons: &[Comparison]) -> String {
     let peers =
         [(REDIS, REDIS), (ETCD, ETCD), (TABLE, "the plain table"), (TENURE, "the other build")];
     let mut tables = Vec::new();
-    for of_setup in comparisons.chunk_by(|a, b| a.setup == b.setup) {
+    for of_setup in comparisons.chunk_by(|a, b| a.title() == b.title()) {
         for (peer, name) in peers {
             let rows: Vec<_> = of_setup.iter().filter_map(|it| it.row_with_server(peer)).collect();
             if !rows.is_empty() {
-                let setup = of_setup[0].setup.name();
+                let setup = of_setup[0].title();
                 tables
                     .push(format!("**{setup}**, Tenure / {name}:\n\n{}", table(&heading, 2, rows)));
             }
@@ -50,8 +54,7 @@ pub(super) fn headline(comparisons: &[Comparison], setup: Setup) -> String {
     let peers = headline_peers(setup);
     let row = |it: &Comparison| -> Option<Vec<String>> {
         let cell = |it: Figures| format!("{} ({} ms)", grouped(it.cycles_per_second), wait(it));
-        let mut cells =
-            vec![it.setup.name().to_owned(), it.headline_load()?.to_owned(), cell(it.own)];
+        let mut cells = vec![it.title(), it.headline_load()?.to_owned(), cell(it.own)];
         cells.extend(peers.iter().map(|peer| it.peer(peer.0).map_or("–".to_owned(), cell)));
         Some(cells)
     };
@@ -75,9 +78,19 @@ pub(super) fn languages(comparisons: &[Comparison]) -> String {
 }
 
 impl Comparison {
+    /// It names the disk if the setup is measured with several.
+    fn title(&self) -> String {
+        let name = self.setup.name();
+        match self.sync_delay {
+            _ if self.setup.sync_delays() == [self.sync_delay] => name.to_owned(),
+            Duration::ZERO => format!("{name}, real disk"),
+            delay => format!("{name}, syncs {} ms longer", delay.as_secs_f64() * 1e3),
+        }
+    }
+
     fn headline_load(&self) -> Option<&'static str> {
         match (self.language, self.setup, self.load) {
-            (Language::Go, Setup::OneNode | Setup::Postgres, Load::Alone) => {
+            (Language::Go, Setup::OneNode | Setup::Postgres | Setup::DefaultRedis, Load::Alone) => {
                 Some("1 worker, free locks")
             }
             (Language::Go, Setup::Postgres, Load::Few) => Some("16 workers, free locks"),
@@ -113,14 +126,20 @@ impl Comparison {
 }
 
 fn headline_peers(setup: Setup) -> &'static [Column] {
-    if setup == Setup::Postgres { POSTGRES_PEERS } else { BUILT_IN_PEERS }
+    match setup {
+        Setup::Postgres => POSTGRES_PEERS,
+        Setup::DefaultRedis => DEFAULT_REDIS_PEERS,
+        Setup::OneNode | Setup::ThreeNodes | Setup::Mariadb => BUILT_IN_PEERS,
+    }
 }
 
 /// `None` unless the line is a row of a [`headline`].
 fn parse_rates(line: &str) -> Option<BarGroup> {
     let mut cells = line.strip_prefix("| ")?.split(" | ");
     let name = cells.next()?;
-    let setup = *Setup::value_variants().iter().find(|it| it.name() == name)?;
+    // The scale of a Redis without syncs would leave the other bars too short.
+    let mut setups = Setup::value_variants().iter().filter(|it| **it != Setup::DefaultRedis);
+    let setup = *setups.find(|it| name.split(',').next() == Some(it.name()))?;
     let heading = format!("{name}, {}", cells.next()?);
     let libraries = [TENURE].into_iter().chain(headline_peers(setup).iter().map(|peer| peer.0));
     let rates = libraries.zip(cells).filter_map(|(library, cell)| {
@@ -141,7 +160,14 @@ mod tests {
         let own =
             Figures { cycles_per_second: 2e3, wait_p99_ms: 1.0, cpu_us: 1.0, server_cpu_us: None };
         let peers = vec![(peer, Figures { cycles_per_second: 500.0, ..own })];
-        Comparison { setup, language: Language::Go, load: Load::Free, own, peers }
+        Comparison {
+            setup,
+            sync_delay: setup.sync_delays()[0],
+            language: Language::Go,
+            load: Load::Free,
+            own,
+            peers,
+        }
     }
 
     #[test]
@@ -149,7 +175,7 @@ mod tests {
         let all = [comparison(Setup::ThreeNodes, ETCD), comparison(Setup::Postgres, TABLE)];
         for it in &all {
             let groups = Vec::from_iter(headline(&all, it.setup).lines().filter_map(parse_rates));
-            let heading = format!("{}, 64 workers, free locks", it.setup.name());
+            let heading = format!("{}, 64 workers, free locks", it.title());
             assert_eq!(groups, [(heading, vec![(TENURE, 2e3), (it.peers[0].0, 500.0)])]);
         }
     }
