@@ -44,10 +44,12 @@ pub(crate) struct CountedStore {
 
 impl CountedStore {
     pub(crate) fn new(store: &Arc<dyn Store>) -> Self {
+        let mut capabilities = store.capabilities();
+        capabilities.calls = capabilities.calls.without_batches();
         CountedStore {
             store: store.clone(),
             cost: Mutex::default(),
-            capabilities: store.capabilities(),
+            capabilities,
             watches: watch::Sender::new(Watches::Report),
             cursors: Mutex::default(),
         }
