@@ -125,7 +125,8 @@ async fn a_waiter_at_a_silent_node_learns_of_its_grant_within_seconds() {
         *nodes.faults.lock() = vec![Some(Fault::Silent)];
         let (began, token) = (Instant::now(), holder.token());
         holder.release().await.unwrap();
-        assert!(waiter.await.unwrap().unwrap().token() > token);
+        let grant = waiter.await.unwrap().unwrap();
+        assert!(grant.token() > token);
         assert!(began.elapsed() < SECOND * 5, "{:?}", began.elapsed());
         assert_eq!(other.why("a").await.unwrap().history[0].token, Some(token));
     }
