@@ -93,6 +93,8 @@ macro_rules! query {
 #[async_trait]
 impl Tables for MySql {
     const PARTITIONS: usize = 16;
+    /// To save a barrier, a floor can be below the latest revisions of other keys.
+    const SHARES_FLOORS: bool = false;
 
     fn capabilities(&self) -> Capabilities {
         let calls = CallLimits {

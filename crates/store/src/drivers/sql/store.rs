@@ -115,7 +115,7 @@ impl<T: Tables> Store for SqlStore<T> {
     }
 
     fn partition(&self, key: &Key) -> Option<usize> {
-        Some(partition(key, T::PARTITIONS))
+        T::SHARES_FLOORS.then(|| partition(key, T::PARTITIONS))
     }
 
     async fn write_if(

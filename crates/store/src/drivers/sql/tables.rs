@@ -105,6 +105,8 @@ impl Changes {
 pub(crate) trait Tables: Send + Sync + Sized + 'static {
     /// The number of partitions.
     const PARTITIONS: usize;
+    /// Whether the floor of an absent key is the present counter of its partition.
+    const SHARES_FLOORS: bool = true;
 
     /// See [`Store::capabilities`](crate::Store::capabilities).
     fn capabilities(&self) -> Capabilities;
