@@ -63,8 +63,9 @@ const HARD_CASES: [&str; 6] = [
     "--database=etcd --unreplicated --fault=db-slow --nodes=1 --holders=10 --sync-millis=1000",
     "--database=redis --unreplicated --fault=db-slow --nodes=1 --holders=10 --sync-millis=1000",
 ];
-/// The databases over which one server keeps a lock busy.
-const BUSY_DATABASES: [&str; 3] = ["postgres", "mariadb", "mysql"];
+/// The databases over which one server keeps a lock busy, and the milliseconds of their syncs. With faster syncs, the other server
+/// also gets its turn by chance.
+const BUSY_DATABASES: [(&str, u32); 3] = [("postgres", 20), ("mariadb-binlog", 50), ("mysql", 5)];
 /// New locks come at a fixed rate, and each server observes all of them. With more, the debug build on a slow machine has too little
 /// processor time for the other clients, and the history is void.
 const DEBUG_LOAD: &str = "--nodes=2 --seconds=15 --holders=20 --new-lock-millis=500";
@@ -136,8 +137,9 @@ pub(crate) fn check_databases(root: &Path, arguments: &[&str]) -> Outcome {
                 format!("--database={database} {size} --sync-millis={sync_millis}")
             });
             let hard = HARD_CASES.map(|case| format!("{case} --only-holders"));
-            let busy = BUSY_DATABASES.map(|database| {
-                format!("--database={database} --busy-lock --nodes=2 --holders=1 --sync-millis=5")
+            let busy = BUSY_DATABASES.map(|(database, sync_millis)| {
+                let load = "--busy-lock --fault=db-slow --nodes=2 --holders=1";
+                format!("--database={database} {load} --sync-millis={sync_millis}")
             });
             let lossy = LOSSY_DATABASES.map(|database| {
                 let faults = "--fault=db-lose --fault=db-lose --fault=db-lose-with-server";
